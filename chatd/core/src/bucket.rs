@@ -21,7 +21,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// `units` a second.
+    /// A rate of `units` per second.
     #[must_use]
     pub(crate) const fn per_second(units: u64, burst: u64) -> Self {
         Self {
@@ -65,7 +65,7 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    /// A full one.
+    /// Creates a full bucket.
     #[must_use]
     pub(crate) fn full(rate: Rate, now_ms: u64) -> Self {
         Self {
@@ -130,7 +130,7 @@ impl Bucket {
         self.level = level.min(rate.scaled(rate.burst));
     }
 
-    /// Whole units in it now, rounded down.
+    /// Refills the bucket, and returns the whole units that it holds, rounded down.
     #[must_use]
     pub(crate) fn units(&mut self, rate: Rate, now_ms: u64) -> i64 {
         self.fill(rate, now_ms);

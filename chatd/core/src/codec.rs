@@ -82,7 +82,7 @@ impl<T: Codec> Codec for Vec<T> {
 
     fn take(from: &mut Bytes) -> Option<Self> {
         let length = u32::take(from)? as usize;
-        // A length alone reserves no more memory than the frame has bytes.
+        // A declared length cannot reserve more memory than the frame has bytes.
         let most = from.len() / size_of::<T>().max(1);
         let mut items = Self::with_capacity(length.min(most));
         for _ in 0..length {

@@ -41,7 +41,7 @@ use chat_proto::{
 
 use crate::{bucket::Rate, message::voice::VoiceVerb};
 
-/// A plain SEND.
+/// The cost of a plain SEND.
 pub const SEND: u32 = 100;
 /// The surcharge for a SEND that creates an inbox.
 pub const INBOX: u32 = 40;
@@ -60,8 +60,8 @@ pub const UNKNOWN_MEMBERS: u32 = 64;
 /// The assumed size of a group for TYPING, which has no answer.
 pub(crate) const UNKNOWN_TYPED_TO: u32 = 256;
 
-/// The part of a SEND that the numbering shard does at once. The rest is sockets, the WAL and the sent
-/// copy.
+/// The part of a SEND's cost that the shard which numbers it spends at once. The rest is for sockets, the WAL and the
+/// sent copy.
 const SEND_AT_ONCE: u32 = 25;
 const NOTHING_DONE: u32 = 25;
 /// The fixed cost of a read.
@@ -81,7 +81,7 @@ const UNREAD_PAGE_BYTES: usize = 32 * 1024;
 pub(crate) const RANKED_ROWS: usize = 40;
 /// The rows that the summary of a thread is charged.
 pub(crate) const THREAD_ROWS: u32 = 4;
-/// The most that the scan of a search is charged. It is little, because a background thread scans.
+/// The most that the scan of a search is charged. It is low, because a background thread scans.
 const SCAN: u32 = 256;
 const SCANNED_PER_UNIT: u64 = if cfg!(test) { 8 } else { 128 };
 const SUBSCRIPTION: u32 = 2;
@@ -89,7 +89,7 @@ const SUBSCRIPTION: u32 = 2;
 const PAGE_OF_EVENTS: usize = 8;
 const BYTES_PER_UNIT: usize = 256;
 const FREE_BYTES: usize = 1024;
-/// The most shards that a group's members are assumed to span. It is the default number of shards.
+/// The most shards that a group's members are assumed to span.
 const SHARDS: u32 = 64;
 
 /// The refill rate and capacity of a device's token bucket.

@@ -38,9 +38,9 @@ pub struct Now {
 /// The authenticated identity of a session, from its token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The tenant: users of another one are never found.
+    /// The user's app. Users of another app are never found.
     pub app: String,
-    /// The name: the token's `sub`.
+    /// The user's name, which is the token's `sub`.
     pub name: String,
     /// `UserId::of(app, name)`.
     pub user: UserId,
@@ -79,23 +79,23 @@ pub struct Origin {
 /// The parameters with which a session attaches to its user's shard.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Attach {
-    /// Where the answer goes.
+    /// The session that gets the answer.
     pub session: SessionId,
     /// The identity from the session's token.
     pub identity: Identity,
-    /// Which of the user's devices: each has one session at most.
+    /// The session's device. A device has at most one foreground session.
     pub device: DeviceId,
-    /// Where it resumes.
+    /// Where the device resumes, if it does.
     pub resume: Option<Resume>,
     /// The client's encoding, by which the host limits the size of a batch of events.
     pub encoding: Encoding,
-    /// Events it takes at first.
+    /// The number of events that the session accepts before its first CREDIT.
     pub event_credits: u32,
-    /// It is false for a read-only session, which a device can have beside its own. No release sends false.
+    /// False for a read-only session, which a device can have beside its own. Older releases always send true.
     pub foreground: bool,
     /// The number of this attachment. Only a session's latest attachment counts.
     pub attachment: u32,
-    /// When its HELLO came, in seconds of its node's clock.
+    /// When the session's HELLO arrived, in seconds since 1970 by its node's clock.
     pub hello_s: u32,
     /// Set if the session reattaches after a leader change.
     pub reattach: Option<Reattach>,
@@ -117,7 +117,7 @@ pub struct Reattach {
     /// The session's [`Attached::first`], which helps to decide which of a device's two sessions is
     /// newer.
     pub first: u64,
-    /// The last event that its client acknowledged.
+    /// The last event that the session's client acknowledged.
     pub acked: u64,
     /// The end of the GAP with which the session began, or 0. Events up to it count as skipped, not
     /// delivered.
@@ -129,11 +129,11 @@ pub struct Reattach {
 /// Where a device resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resume {
-    /// The last event it has.
+    /// The last event that the device has.
     pub inbox_seq: u64,
-    /// The last version of marks it has.
+    /// The last version of marks that the device has.
     pub marks_version: u64,
-    /// The generation it had; 0 if unknown.
+    /// The generation that the device last saw, or 0 if it is unknown.
     pub generation: u32,
 }
 
@@ -149,7 +149,7 @@ pub enum ToSession {
     Answer {
         /// The request's number.
         req: u32,
-        /// What the client is told.
+        /// The frame for the client.
         body: frame::Body,
     },
     /// A message is committed.
@@ -158,9 +158,9 @@ pub enum ToSession {
         req: u32,
         /// The answer for the client. A retry gets the original answer.
         sent: frame::Sent,
-        /// Members of the group; 0 to a person.
+        /// The number of members of the group, or 0 for a direct message.
         members: u32,
-        /// Inboxes made for it.
+        /// The number of inboxes that the message created.
         inboxes: u32,
     },
     /// One shard's part of the answer to a read.
@@ -182,19 +182,19 @@ pub enum ToSession {
     Verdict {
         /// The request's number.
         req: u32,
-        /// What becomes of the message.
+        /// The hook's decision.
         verdict: Box<Verdict>,
     },
     /// A request is refused.
     Refused {
         /// The request's number.
         req: u32,
-        /// Why, and what to do.
+        /// The error, with its cause and remedy.
         refusal: Refusal,
     },
     /// Events in order, within the credits.
     Events(VisibleEvents),
-    /// RECEIPT, PRESENCE, TYPING: no answer to anything.
+    /// A frame that answers no request, such as RECEIPT, PRESENCE or TYPING.
     Signal(frame::Body),
     /// Audio for the listeners on the session's node. It may be dropped.
     Audio(Audio),
@@ -202,9 +202,9 @@ pub enum ToSession {
     AudioDropped,
     /// A page of the marks that the session has missed, a RECEIPT each.
     Receipts(Vec<frame::Receipt>),
-    /// The session must refuse requests that cost units for some time.
+    /// The session must refuse rate-limited requests for some time.
     Wait {
-        /// Which bound was reached.
+        /// The limit that was reached.
         what: Wait,
         /// The duration of the wait.
         ms: u32,
@@ -212,17 +212,17 @@ pub enum ToSession {
     /// An older session of the device spent these units after this one was given its allowance. A
     /// negative value is a refund.
     SpentBefore {
-        /// A plain SEND is 100.
+        /// The amount, in units of which a plain SEND costs 100.
         units: i64,
     },
-    /// The user is no member of a group any more: its home sends no RECEIPTs of it.
+    /// The user is no longer a member of a group, so its home stops sending the group's RECEIPTs.
     ReceiptsUnsubscribed(GroupId),
     /// The node that was asked does not lead the shard. The session repeats its unanswered requests
     /// after a pause.
     NotLed(ShardId),
     /// The shard has a new leader. The session repeats its attachment and requests there at once.
     Led(ShardId),
-    /// A newer session of the device took over: REPLACED, then closed.
+    /// A newer session of the device has taken over. This one sends REPLACED and closes.
     Replaced,
     /// The session ends with this error.
     Close(Refusal),
@@ -237,9 +237,9 @@ pub struct Attached {
     pub attachment: u32,
     /// The log index at which the session first attached.
     pub first: u64,
-    /// Number of the newest event.
+    /// The number of the inbox's newest event.
     pub inbox_head: u64,
-    /// Version of the newest mark.
+    /// The version of the inbox's newest mark.
     pub marks_version: u64,
     /// The cluster's generation.
     pub generation: u32,
@@ -247,7 +247,7 @@ pub struct Attached {
     pub resumed: Resumed,
     /// The cluster's limits that clients are told.
     pub limits: Limits,
-    /// What the device may spend.
+    /// The state of the device's rate limits.
     pub allowance: Allowance,
     /// What the session must know of the user's shard.
     pub shard: ShardState,
@@ -272,36 +272,36 @@ impl ShardState {
     }
 }
 
-/// What a device may spend when its session begins.
+/// The state of a device's rate limits when its session begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowance {
     /// The level of the device's token bucket, in the units of [`crate::cost`].
     pub device_units: i64,
     /// The time until the user's token bucket admits a request.
     pub wait_ms: u32,
-    /// Until the user may make an inbox again.
+    /// The time until the user may create an inbox again.
     pub new_inbox_wait_ms: u32,
 }
 
 /// The limit that makes a session wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// The user's bucket is empty: RATE_LIMITED.
+    /// The user's token bucket is empty, so requests get RATE_LIMITED.
     User,
-    /// The user has made too many inboxes: RATE_LIMITED where one could be made.
+    /// The user has created too many inboxes, so requests that could create one get RATE_LIMITED.
     NewInboxes,
-    /// The node sheds the load of its top consumers: OVERLOADED.
+    /// The node sheds the load of its top consumers, so requests get OVERLOADED.
     Overload,
 }
 
 /// What a session is told after WELCOME.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resumed {
-    /// It did not resume: events follow from `inbox_head + 1`.
+    /// The device did not resume. Events follow from `inbox_head + 1`.
     Fresh,
-    /// Everything after `from` follows.
+    /// All events after this `inbox_seq` follow.
     From(u64),
-    /// Events below `oldest` are gone; they follow from `head + 1`.
+    /// The events below `oldest` have expired. Events follow from `head + 1`.
     Gap {
         /// The first event that can still be read.
         oldest: u64,

@@ -7,7 +7,7 @@ use crate::bucket::{Bucket, Rate};
 #[derive(Debug)]
 pub(crate) struct Pace {
     rate: Rate,
-    /// Created full on first use.
+    /// The bucket, which is created full on first use.
     bucket: Option<Bucket>,
 }
 

@@ -77,16 +77,16 @@ pub enum ToNode {
 /// What a node reports so that clients can be spread evenly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionCount {
-    /// The number of its sessions.
+    /// The number of the node's sessions.
     pub sessions: u64,
-    /// When it began to accept clients, in ms since 1970. A new value means that it has returned.
+    /// When the node began to accept clients, in ms since 1970. A new value means that it has returned.
     pub since_unix_ms: u64,
 }
 
 /// A message of a snapshot transfer or a repair. It may be lost, and is then requested again.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Segments {
-    /// Offers a snapshot, because the log before it is gone.
+    /// Offers a snapshot, because the log before it is compacted.
     Offer {
         /// The list of segments, as the engine encodes it.
         list: Bytes,
@@ -100,20 +100,20 @@ pub enum Segments {
     Want {
         /// The log index of the snapshot.
         position: u64,
-        /// By its number in the list.
+        /// The segment's number in the list.
         segment: u64,
-        /// From this byte of its file on.
+        /// The first byte of the piece in the segment's file.
         offset: u64,
     },
     /// A piece of a segment's file.
     Piece {
         /// The log index of the snapshot.
         position: u64,
-        /// By its number in the list.
+        /// The segment's number in the list.
         segment: u64,
-        /// Where in its file the piece begins.
+        /// The first byte of the piece in the segment's file.
         offset: u64,
-        /// Bytes of the file.
+        /// The bytes of the piece.
         piece: Bytes,
     },
     /// Part of the repair of a corrupt segment.
@@ -283,7 +283,7 @@ impl ToNode {
         shared
     }
 
-    /// Takes the next whole message from what has arrived.
+    /// Takes the next whole message from the received bytes. Returns `None` if it has not fully arrived.
     pub fn decode(from: &mut BytesMut) -> Result<Option<Self>, NoFrame> {
         let Some(length) = from.first_chunk::<4>() else {
             return Ok(None);

@@ -116,15 +116,15 @@ pub enum Request {
     /// Begins the session at its user's shard. Answered by `ToSession::Attached`
     /// or `ToSession::Close`.
     Attach(Attach),
-    /// The session is over.
+    /// Ends the session.
     Detach {
-        /// It may have ended before it was attached.
+        /// The session, which may have ended before it was attached.
         session: SessionId,
         /// The user whose shard is told.
         user: UserId,
     },
-    /// A message: at the receiver's shard, or the group's home. Answered by
-    /// `ToSession::Sent` or `ToSession::Refused`.
+    /// Sends a message, at the receiver's shard or the group's home. Answered by `ToSession::Sent` or
+    /// `ToSession::Refused`.
     Send {
         /// The return address.
         origin: Origin,
@@ -139,7 +139,7 @@ pub enum Request {
         origin: Origin,
         /// The command for the log, without its body.
         op: Box<groups::command::GroupOp>,
-        /// The sealed body: the `GroupChange` it becomes.
+        /// The sealed body: the `GroupChange` of its event.
         body: Bytes,
     },
     /// An edit, a deletion or a reaction, at the shard that `operations::request::route` names. Answered by
@@ -188,9 +188,9 @@ pub enum Request {
     Ack {
         /// The session whose device acknowledges.
         session: SessionId,
-        /// The user whose inbox the numbers are of.
+        /// The owner of the inbox.
         user: UserId,
-        /// Up to here.
+        /// The last event that is acknowledged.
         inbox_seq: u64,
     },
     /// A read watermark, at the user's shard.
@@ -199,18 +199,18 @@ pub enum Request {
         session: SessionId,
         /// The user whose SEEN mark rises.
         user: UserId,
-        /// A peer's, one's own, or a group's.
+        /// The conversation: the id of a peer, of the user or of a group.
         conversation: ConversationId,
-        /// Up to here.
+        /// The message id up to which the user has read.
         seen: MsgId,
     },
-    /// More events may be sent, at the user's shard.
+    /// Grants credits for more events, at the user's shard.
     Credit {
-        /// Whose window opens.
+        /// The session that gets the credits.
         session: SessionId,
         /// The owner of the inbox.
         user: UserId,
-        /// How many more.
+        /// The number of further events that may be sent.
         events: u32,
     },
     /// Reads at the user's shard, answered by a PAGE in `ToSession::Answer`.
@@ -219,7 +219,7 @@ pub enum Request {
         origin: Origin,
         /// The requesting user.
         user: UserId,
-        /// History or conversations.
+        /// What is read.
         read: Read,
     },
     /// Reads at a group's home, answered by a PAGE or GROUP_STATE.
@@ -230,9 +230,9 @@ pub enum Request {
         user: UserId,
         /// The user's app. Groups of another app are not found.
         app: String,
-        /// Of which group.
+        /// The group that is read.
         group: GroupId,
-        /// State, members or marks.
+        /// What is read.
         read: GroupRead,
     },
     /// A change of an account, at its user's shard. Answered by DONE or PROFILES_PAGE.
@@ -250,7 +250,7 @@ pub enum Request {
         user: UserId,
         /// The user's app. Users and channels of another app are left out.
         app: String,
-        /// Profiles or channels.
+        /// What is read.
         read: PartRead,
     },
     /// HISTORY of a channel by `group_seq`, at the user's shard. Answered from the tail cache, or
@@ -281,24 +281,24 @@ pub enum Request {
     Spent {
         /// The reporting session. Its device is charged even if the session has ended.
         session: SessionId,
-        /// The user whose account pays.
+        /// The user who is charged.
         user: UserId,
-        /// Of which device.
+        /// The device that is charged.
         device: DeviceId,
         /// The units spent since the last report, or a refund if negative.
         units: i64,
         /// The number of inboxes that the session's messages created.
         inboxes: u32,
     },
-    /// At the sender's shard; dropped first when anything is full.
+    /// A typing indicator, at the sender's shard. It is dropped first when a queue is full.
     Typing {
         /// The session that sent it.
         session: SessionId,
-        /// Who types.
+        /// The user who types.
         user: UserId,
-        /// A peer's or a group's.
+        /// The conversation: the id of a peer or of a group.
         conversation: ConversationId,
-        /// Begins or ends.
+        /// True if typing begins, and false if it ends.
         on: bool,
     },
     /// A request about a floor, at the shard that `router::of_floor` names.
@@ -307,10 +307,10 @@ pub enum Request {
         origin: Origin,
         /// The requesting user.
         user: UserId,
-        /// What is asked.
+        /// The request about the floor.
         call: Box<VoiceCall>,
     },
-    /// A speaker's audio, at the same shard. It is dropped when anything is full.
+    /// A speaker's audio, at the shard that `router::of_floor` names. It is dropped when a queue is full.
     Audio {
         /// The session that sent it.
         session: SessionId,
@@ -321,9 +321,9 @@ pub enum Request {
     Service {
         /// The return address.
         origin: Origin,
-        /// Whose turn the call takes in the fair queue.
+        /// The user under whom the fair queue schedules the call.
         user: UserId,
-        /// What is asked.
+        /// The call.
         call: Box<Call>,
     },
 }
@@ -333,13 +333,13 @@ pub enum Request {
 pub struct Description {
     /// The session that made the request.
     pub session: SessionId,
-    /// The number under which it is answered, if it has one.
+    /// The number under which the request is answered, if it has one.
     pub req: Option<u32>,
-    /// The user whose turn it takes in the fair queue.
+    /// The user under whom the fair queue schedules the request.
     pub(crate) payer: UserId,
-    /// How it is queued and retried.
+    /// How the request is queued and retried.
     pub(crate) class: Class,
-    /// Its weight in the fair queue, in the units of [`cost`]: the work that the shard thread does for it
+    /// The request's weight in the fair queue, in the units of [`cost`]: the work that the shard thread does for it
     /// before it can serve another. Later work at other shards is not included.
     pub(crate) units: u32,
     /// The bytes of its content, which count against a session's retry buffer and against the fair queue.
@@ -353,14 +353,14 @@ pub struct Description {
 /// How a request is queued and retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// It bypasses the fair queue, because it costs almost nothing and its order does not matter.
+    /// The request bypasses the fair queue, because it costs almost nothing and its order does not matter.
     Signal,
-    /// It reads, or starts something for its session, so it is dropped when that session ends.
+    /// The request reads, or starts something for its session, so it is dropped when that session ends.
     ForSession,
-    /// It writes, and one attempt can be refused while another commits. After a retry, the client is
-    /// therefore told to try again instead of getting a permanent error.
+    /// The request writes, and one attempt can be refused while another commits. After a retry, the client is therefore
+    /// told to try again instead of getting a permanent error.
     Write,
-    /// It may write, and the answer to any attempt is passed on.
+    /// The request may write, and the answer to any attempt is passed on.
     Idempotent,
 }
 
@@ -462,7 +462,7 @@ impl Request {
                     Feature::Moderation
                 },
             ),
-            // An app's import takes its turn as one user, which also keeps its messages in order.
+            // The fair queue treats an app's import as one user, which also keeps its messages in order.
             Self::Import {
                 origin,
                 ref message,

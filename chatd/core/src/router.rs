@@ -17,8 +17,7 @@ pub fn of_group(map: &ShardMap, group: GroupId) -> ShardId {
     map.shard_of(group.key())
 }
 
-/// Where a message to a conversation is numbered: the receiver's inbox, or the home
-/// of the group.
+/// The shard that numbers a message to a conversation: that of the receiver's inbox, or the group's home.
 #[must_use]
 pub fn of_conversation(map: &ShardMap, conversation: ConversationId) -> ShardId {
     map.shard_of(home_of(conversation))

@@ -37,47 +37,47 @@ use crate::{
     },
 };
 
-/// What is asked of a shard.
+/// A call to a shard.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Call {
-    /// At shard 0. The reply is [`Reply::ApiKeys`] with the stored key, or [`Reply::Done`].
+    /// Stores or deletes an API key, at shard 0. The reply is [`Reply::ApiKeys`] with that key, or [`Reply::Done`].
     ApiKey(ApiKeyChange),
-    /// At shard 0. The reply is [`Reply::Backups`].
+    /// Starts a backup job, at shard 0. The reply is [`Reply::Backups`].
     BeginBackupJob(Box<BackupJob>),
-    /// At shard 0. The reply is [`Reply::Done`].
+    /// Records a backup job's progress, at shard 0. The reply is [`Reply::Done`].
     BackupProgress(BackupProgress),
-    /// At shard 0. The reply is [`Reply::Backups`].
+    /// Ends a backup job, at shard 0. The reply is [`Reply::Backups`].
     EndBackupJob(EndBackupJob),
-    /// At shard 0. The reply is [`Reply::Done`].
+    /// Records a restore, a change of the role or a verification, at shard 0. The reply is [`Reply::Done`].
     BackupUpdate(BackupUpdate),
-    /// At shard 0. The reply is [`Reply::Endpoints`] with the stored endpoint, if any.
+    /// Changes a webhook endpoint, at shard 0. The reply is [`Reply::Endpoints`] with the stored endpoint, if any.
     Webhook(WebhookChange),
-    /// At shard 0. The reply is [`Reply::Models`] with the app's model afterwards, if it has one.
+    /// Changes an app's model, at shard 0. The reply is [`Reply::Models`] with its model afterwards, if it has one.
     Ranking(RankingChange),
     /// Sets the leader's ranking policies, and takes some of its samples. The reply is
     /// [`Reply::Samples`]. The samples of a lost reply are lost.
     Sample(Vec<Policy>),
-    /// The reply is [`Reply::Count`] of the new dead letters.
+    /// Records the results of delivery attempts. The reply is [`Reply::Count`] of the new dead letters.
     Settle(Settle),
-    /// The reply is [`Reply::Count`] of the dead letters that were found.
+    /// Queues dead letters again, or deletes them. The reply is [`Reply::Count`] of those that were found.
     Replay(Replay),
-    /// The reply is [`Reply::Count`] of the deleted events, which is 0 at the end.
+    /// Deletes events of an orphaned queue. The reply is [`Reply::Count`] of those, which is 0 at the end.
     Purge(Purge),
-    /// At the user's shard. The reply is [`Reply::Done`].
+    /// Sets or removes a push subscription, at the user's shard. The reply is [`Reply::Done`].
     Push(PushChange),
-    /// The reply is [`Reply::Done`].
+    /// Claims the push tokens of older subscriptions. The reply is [`Reply::Done`].
     ClaimTokens(ClaimTokens),
-    /// At the user's shard. The reply is [`Reply::Media`] with the file, if it still has a row.
+    /// Changes a file, at the user's shard. The reply is [`Reply::Media`] with the file, if it still has a row.
     Media(media::command::MediaChange),
-    /// The reply is [`Reply::Erasure`].
+    /// Applies a step of an erasure or a purge round. The reply is [`Reply::Erasure`].
     Erase(erasure::command::Erase),
-    /// At the shard that the app hashes to. The reply is [`Reply::Policy`].
+    /// Changes an app's policy, at the shard that the app hashes to. The reply is [`Reply::Policy`].
     Policy(PolicyChange),
-    /// At the shard of the report. The reply is [`Reply::Done`].
+    /// Deletes a report, at the shard that stores it. The reply is [`Reply::Done`].
     Resolve(Resolve),
-    /// The reply is [`Reply::Done`].
+    /// Lists older users and groups. The reply is [`Reply::Done`].
     Backfill(Backfill),
-    /// At the user's shard. The reply is [`Reply::Done`].
+    /// Raises a read mark in an imported conversation, at the user's shard. The reply is [`Reply::Done`].
     ImportMark(ImportMark),
     /// A linearizable read.
     Read(Query),
@@ -161,18 +161,18 @@ pub enum Query {
         app: u64,
         /// The lowest id.
         from: ReportId,
-        /// Reports at most.
+        /// The most reports in the page.
         limit: u32,
     },
     /// This shard's part of a list of users or groups, newest first.
     Directory {
         /// The hash of the app.
         app: u64,
-        /// Which list.
+        /// The list that is read.
         list: List,
         /// The last entry of the previous page.
         below: Option<Entry>,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
     /// The next inboxes and groups that may not be listed yet.
@@ -199,7 +199,7 @@ pub enum Query {
     Due {
         /// The queue.
         queue: u64,
-        /// Events at most.
+        /// The most events in the page.
         limit: u32,
     },
     /// The dead letters of a queue, oldest first.
@@ -208,7 +208,7 @@ pub enum Query {
         queue: u64,
         /// The last number of the previous page, or 0.
         after: u64,
-        /// Events at most.
+        /// The most events in the page.
         limit: u32,
     },
 }
@@ -244,7 +244,7 @@ pub enum Reply {
     Models(Vec<RankingModel>),
     /// Training samples for ranking.
     Samples {
-        /// Oldest first.
+        /// The samples, oldest first.
         samples: Vec<Sample>,
         /// The sends that wait for a further call.
         waiting: u64,
@@ -255,14 +255,14 @@ pub enum Reply {
     Endpoints {
         /// The revision of the subscriptions that includes them.
         revision: u64,
-        /// By id.
+        /// The endpoints, by id.
         endpoints: Vec<Endpoint>,
     },
     /// The queues of a shard.
     Queues {
         /// The revision of the subscriptions that the shard has applied.
         revision: u64,
-        /// By id.
+        /// The queues, by id.
         queues: Vec<QueueStatus>,
     },
     /// The command to commit, or `None` if every push token has an owner.

@@ -4,23 +4,23 @@ use chat_proto::{frame::Body, ids::ConversationId, limits::Limits};
 
 use crate::{cost, message::ToSession, request::Request};
 
-/// What can make a request of a backend wait.
+/// The class of a backend's request, which decides what can delay it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// It counts against the app's rate limit, and waits for that and for load shedding.
+    /// The request counts against the app's rate limit, and waits for that and for load shedding.
     Adds,
-    /// It counts against the limit but never waits, so that a flooded app can still be moderated.
+    /// The request counts against the limit but never waits, so that a flooded app can still be moderated.
     Removes,
-    /// It is delayed by load shedding, but never refused.
+    /// The request is delayed by load shedding, but never refused.
     Reads,
-    /// It only adds to the app's weight in load shedding.
+    /// The request only adds to the app's weight in load shedding.
     Administers,
 }
 
-/// The price of one request, which depends on the size of its group.
+/// The cost of one request, which depends on the size of its group.
 #[derive(Clone, Copy, Debug)]
 pub struct Price {
-    /// What can make it wait.
+    /// The class, which decides what can delay the request.
     pub class: Class,
     /// The cost without the deliveries to a group.
     units: u32,
@@ -29,7 +29,7 @@ pub struct Price {
 }
 
 impl Price {
-    /// The price of a request.
+    /// Computes the cost of a request.
     #[must_use]
     pub fn of(request: &Request) -> Self {
         let description = request.describe();

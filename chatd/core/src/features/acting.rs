@@ -166,7 +166,7 @@ impl<'a> Actor<'a> {
         self.to_home(op, origin, salt)
     }
 
-    /// The same together with the group's own id or custom data, which need [`Feature::Directory`].
+    /// Like `group_op`, together with the group's own id or custom data, which need [`Feature::Directory`].
     pub fn group_op_with(
         &self,
         frame: Body,

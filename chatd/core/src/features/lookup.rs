@@ -29,7 +29,7 @@ use crate::{
     store::{ReadRows, UncachedRead, Unreadable},
 };
 
-/// Receipts that catch up in one page.
+/// The most receipts in one catch-up page.
 const RECEIPTS: usize = 256;
 
 /// A read of a shard's state.
@@ -39,11 +39,11 @@ pub enum Lookup {
     Inbox {
         /// The owner of the inbox.
         user: UserId,
-        /// History or conversations.
+        /// What is read.
         read: Read,
         /// The client's encoding, by which the page's size is limited.
         encoding: Encoding,
-        /// What orders the page of a [`Read::Ranked`].
+        /// The ranker that orders the page of a [`Read::Ranked`].
         ranker: Option<Ranker>,
     },
     /// The next step of a search.
@@ -56,11 +56,11 @@ pub enum Lookup {
     Group {
         /// The requesting user.
         user: UserId,
-        /// Of which app.
+        /// The user's app.
         app: String,
-        /// It lives in this shard.
+        /// The group, whose home is this shard.
         group: GroupId,
-        /// State, members or marks.
+        /// What is read.
         read: GroupRead,
     },
     /// This shard's part of a read that several shards answer.
@@ -69,23 +69,23 @@ pub enum Lookup {
         user: UserId,
         /// The user's app.
         app: String,
-        /// Profiles or channels.
+        /// What is read.
         read: PartRead,
     },
     /// Events for a session that catches up.
     Events {
         /// The owner of the inbox.
         user: UserId,
-        /// The last event it has.
+        /// The last event that the session has.
         after: u64,
-        /// Events at most.
+        /// The most events in the page.
         limit: usize,
     },
     /// Receipts for a session that catches up.
     Receipts {
         /// The owner of the marks.
         user: UserId,
-        /// The last version it has.
+        /// The last version of marks that the session has.
         after: u64,
     },
     /// Which of some users have written to a user, with no block between the two.
@@ -95,16 +95,16 @@ pub enum Lookup {
         /// The possible writers.
         of: Vec<UserId>,
     },
-    /// What the command that begins a session needs.
+    /// The rows that the command which begins a session needs.
     Device {
         /// The user who connects.
         user: UserId,
-        /// It may be new.
+        /// The device, which may be new.
         device: DeviceId,
-        /// Devices of a user at most.
+        /// The most devices of a user.
         devices: usize,
     },
-    /// What committed entries need. Nobody awaits a result.
+    /// The rows that committed entries need. Nobody awaits a result.
     Rows(Vec<UncachedRead>),
     /// A query of the server API or the webhook dispatcher.
     Service {
@@ -115,7 +115,7 @@ pub enum Lookup {
     },
 }
 
-/// What a [`Lookup`] finds.
+/// The result of a [`Lookup`].
 pub(crate) enum LookedUp {
     /// An answer, or a refusal.
     Page(Box<Result<Body, Refusal>>),
@@ -127,14 +127,14 @@ pub(crate) enum LookedUp {
     },
     /// The events. If they do not follow the cursor, `oldest` is the first that the inbox has.
     Events { oldest: u64, events: Vec<Visible> },
-    /// The receipts; the last ones if `done`.
+    /// The receipts, which are the last ones if `done` is set.
     Receipts {
         receipts: Vec<frame::Receipt>,
         done: bool,
     },
     /// An answer that the session completes with other shards.
     Part(Box<Part>),
-    /// Each that was asked for, and whether it has written.
+    /// Each user in the query, and whether that user has written.
     Writers(Vec<(UserId, bool)>),
     /// The device's cursor, if the device is known.
     Cursor(Option<u64>),
@@ -225,7 +225,7 @@ impl Lookup {
             ))?,
             Self::Events { user, after, limit } => {
                 let events = history::read_events(rows, *user, *after, *limit, EVENT_BATCH_BYTES)?;
-                // Above a floor, the page begins with the inbox's oldest event.
+                // If the cursor is below the retention low-water mark, the page begins with the inbox's oldest event.
                 let oldest = match events.first() {
                     Some(first) => first.inbox_seq,
                     None => history::find_oldest_seq(rows, *user)?,

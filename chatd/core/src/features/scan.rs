@@ -6,7 +6,7 @@ use crate::store::{Key, ReadRows, Row, Unreadable};
 /// A scan of one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scan {
-    /// It finds the candidates for a page of SEARCH.
+    /// The scan that finds the candidates for a page of SEARCH.
     Search(search::scan::Scans),
 }
 

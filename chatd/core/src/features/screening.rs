@@ -70,7 +70,7 @@ fn clear_if_vacant(rows: &impl Values, user: u64, name: &mut String) -> Stepped<
     Ok(())
 }
 
-/// A client's send reads no row here, unless its receiver was erased.
+/// Removes erased names from a Send. A client's send reads no row here, unless its receiver was erased.
 fn screen_send(rows: &impl Values, deleted_inboxes: &InboxFloors, send: &mut Send) -> Stepped<()> {
     let receiver = UserId(send.to);
     if let Some(group) = ConversationId(send.to).group() {

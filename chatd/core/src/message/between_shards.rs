@@ -68,18 +68,18 @@ pub enum ShardPayload {
     Presences {
         /// The watching session.
         watcher: SessionId,
-        /// Of each user.
+        /// The presence of each user.
         presences: Vec<frame::Presence>,
     },
     /// A user types to a user of the destination, or in a group whose home or members are there.
     Typing {
         /// The user who types. Only users who share the conversation are shown it.
         sender: UserId,
-        /// As the receiver sees it: the sender, or a group.
+        /// The conversation as the receiver sees it: the sender, or a group.
         conversation: ConversationId,
         /// The receiver; none for a group.
         to: Option<UserId>,
-        /// Begins or ends.
+        /// True if typing begins, and false if it ends.
         on: bool,
     },
     /// A channel's head, from its home.
@@ -112,7 +112,7 @@ pub enum ShardPayload {
         /// The replica's id.
         replica: u64,
     },
-    /// The same before a doubling, with what the replica needs for it and what its node has.
+    /// Like `ReplicaReady` before a doubling, with what the replica needs for it and what its node has.
     ReplicaCapacity(Capacity),
     /// The coordinator of a split asks a leader to keep its outboxes short for a moment.
     SplitThrottle,
@@ -123,7 +123,7 @@ pub enum ShardPayload {
 }
 
 impl ShardPayload {
-    /// Whether it concerns the destination as a whole, and so holds under any map.
+    /// Whether the message concerns the destination as a whole, and so holds under any map.
     pub(crate) const fn suits_any_map(&self) -> bool {
         matches!(
             self,
@@ -152,11 +152,11 @@ impl ShardPayload {
 /// A destination's report that an outbox is applied up to `number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutboxApplied {
-    /// Of this incarnation.
+    /// The incarnation that numbered the entries.
     pub incarnation: u64,
-    /// Up to here.
+    /// The number of the last applied entry.
     pub number: u64,
-    /// Set if the incarnation is new to the destination: the last applied number of the previous one.
+    /// In the answer to a handshake, the last number that was applied from the previous incarnation.
     pub previous: Option<u64>,
 }
 

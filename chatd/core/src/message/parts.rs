@@ -122,11 +122,11 @@ pub(crate) fn split_by_home(
         .collect()
 }
 
-/// A page of the reactions to a message that is wanted.
+/// The query for a page of the reactions to a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReactionQuery {
     pub(crate) msg_id: MsgId,
-    /// Empty for all.
+    /// The only emoji that is listed, or empty for all.
     pub(crate) emoji: String,
     /// The lowest user id in the page, and how many emoji of that user are skipped.
     pub(crate) from: (u64, u64),
@@ -186,7 +186,7 @@ pub enum Part {
     Inbox {
         /// The inbox's own entries.
         page: SortedPage,
-        /// What the homes are asked.
+        /// The query for the homes.
         channels: ChannelList,
     },
     /// The answer to [`PartRead::Search`].
@@ -210,7 +210,7 @@ pub enum Part {
     DirectThreads {
         /// The threads so far.
         found: FoundThreads,
-        /// What the homes are asked.
+        /// The query for the homes.
         query: ThreadQuery,
         /// The user's groups, or `None` if they are so many that all shards are asked.
         groups: Option<Vec<GroupId>>,
@@ -221,7 +221,7 @@ pub enum Part {
     ReactionsAtHome {
         /// The group or channel.
         group: GroupId,
-        /// What the home is asked.
+        /// The query for the home.
         query: ReactionQuery,
     },
 }

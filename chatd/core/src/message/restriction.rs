@@ -4,7 +4,7 @@ use chat_proto::{frame::Sanction, ids::UserId};
 
 use crate::codec::codec_protobuf;
 
-/// News for a session, which applies it to the groups of its user.
+/// An update for a session, which applies it to the groups of its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Restriction {
     /// All blocks of the user, which replace those that the session knew.
@@ -32,7 +32,7 @@ pub enum Restriction {
 }
 
 impl Restriction {
-    /// Whether it says that nothing of its kind restricts the user.
+    /// Whether the update says that nothing of its kind restricts the user.
     pub(crate) const fn is_empty(&self) -> bool {
         match self {
             Self::Blocks { blocked, blockers } => blocked.is_empty() && blockers.is_empty(),

@@ -13,10 +13,10 @@ use crate::{
     conversation::page::{Space, cursor_at},
 };
 
-/// A thread's root and conversation, by which the list falls.
+/// A thread's root and conversation. The list is sorted by these, in descending order.
 pub(crate) type Position = (u64, u64);
 
-/// The page that is wanted.
+/// The query for a page of unread threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThreadQuery {
     /// The highest position in the page.

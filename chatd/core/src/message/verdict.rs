@@ -4,14 +4,14 @@ use chat_proto::{error::Refusal, frame};
 
 use crate::codec::{codec_enum, codec_protobuf};
 
-/// What becomes of a message after its hook.
+/// The hook's decision about a message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict {
-    /// It is sent as it is.
+    /// The message is sent as it is.
     Allow,
-    /// It is sent with this content.
+    /// The message is sent with this content.
     Replace(frame::Content),
-    /// It gets this error, unless an earlier attempt has committed it.
+    /// The message gets this error, unless an earlier attempt has committed it.
     Refuse(Refusal),
 }
 

@@ -17,7 +17,7 @@ pub struct VoiceCall {
     pub app: String,
     /// The peer or the group, as the user names it.
     pub conversation: ConversationId,
-    /// What is asked.
+    /// The requested action.
     pub verb: VoiceVerb,
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 pub enum RepairMessage {
     /// Asks for a segment.
     Ask {
-        /// The attempt.
+        /// The number of the attempt.
         request: u64,
         /// The segment's id, which encodes its name.
         segment: u64,
@@ -17,14 +17,14 @@ pub enum RepairMessage {
     },
     /// Lists the segment, or all segments if the peer has merged it.
     Offer {
-        /// The attempt.
+        /// The number of the attempt.
         request: u64,
         /// A snapshot list, as the engine encodes it.
         list: Bytes,
     },
     /// Asks for the next piece of an offered segment.
     Want {
-        /// The attempt.
+        /// The number of the attempt.
         request: u64,
         /// The segment's id.
         segment: u64,
@@ -33,18 +33,18 @@ pub enum RepairMessage {
     },
     /// Answers [`Self::Want`].
     Piece {
-        /// The attempt.
+        /// The number of the attempt.
         request: u64,
         /// The segment's id.
         segment: u64,
         /// The first byte of the piece in the file.
         offset: u64,
-        /// The bytes.
+        /// The bytes of the piece.
         piece: Bytes,
     },
     /// The peer has no intact copy.
     Unavailable {
-        /// The attempt.
+        /// The number of the attempt.
         request: u64,
     },
     /// A file that the peer sent, for a repair or a snapshot, was not accepted. The peer verifies

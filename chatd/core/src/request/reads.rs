@@ -25,39 +25,39 @@ use crate::{
 pub enum Read {
     /// HISTORY: a page of one conversation.
     History {
-        /// Of which conversation.
+        /// The conversation that is read.
         conversation: ConversationId,
-        /// From where.
+        /// Where the page starts.
         from: HistoryFrom,
-        /// Events at most.
+        /// The most events in the page.
         limit: u32,
     },
     /// BLOCKED: a page of the users whom the user has blocked.
     Blocked {
-        /// Opaque; empty for the first page.
+        /// The opaque cursor, which is empty for the first page.
         cursor: Bytes,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
     /// CONVERSATIONS with `ranked`: the first page, in the order of the app's model.
     Ranked {
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
-    /// CONVERSATIONS: a page of them, the one with the newest event first.
+    /// CONVERSATIONS: a page of the user's conversations, starting with the one that has the newest event.
     Conversations {
-        /// Opaque; empty for the first page.
+        /// The opaque cursor, which is empty for the first page.
         cursor: Bytes,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
     /// CONVERSATIONS with `only`.
     Selected {
         /// The conversations that are wanted, each once.
         only: Vec<ConversationId>,
-        /// Opaque; empty for the first page.
+        /// The opaque cursor, which is empty for the first page.
         cursor: Bytes,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
     /// UNREAD: the total of unread messages.
@@ -109,16 +109,16 @@ pub enum ConversationRead {
         before: MsgId,
         /// The roots are above this id.
         after: MsgId,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
     /// THREAD: a page of one thread's replies.
     Thread {
         /// The message that began the thread.
         root: MsgId,
-        /// From where.
+        /// Where the page starts.
         from: HistoryFrom,
-        /// Events at most.
+        /// The most events in the page.
         limit: u32,
     },
     /// PINS: a page of the pinned messages.
@@ -146,29 +146,29 @@ impl ConversationRead {
 pub enum GroupRead {
     /// GROUP_GET: the group as it is now.
     State,
-    /// MEMBERS: a page of them, with their roles.
+    /// MEMBERS: a page of the members, with their roles.
     Members {
-        /// Opaque; empty for the first page.
+        /// The opaque cursor, which is empty for the first page.
         cursor: Bytes,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
-    /// MARKS: a page of how far members have got.
+    /// MARKS: a page of the members' marks.
     Marks {
         /// Whether RECEIPTs of the group follow from now on.
         follow: bool,
-        /// Opaque; empty for the first page.
+        /// The opaque cursor, which is empty for the first page.
         cursor: Bytes,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
     },
     /// SANCTIONS: a page of the bans and mutes.
     Sanctions {
-        /// Opaque; empty for the first page.
+        /// The opaque cursor, which is empty for the first page.
         cursor: Bytes,
-        /// Entries at most.
+        /// The most entries in the page.
         limit: u32,
-        /// Those that have ended at this time are left out.
+        /// Bans and mutes that have ended at this time are left out.
         now_ms: u64,
     },
     /// REACTIONS of a message that the member reads from the group's log.

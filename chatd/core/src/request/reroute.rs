@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl ToShard {
-    /// Addresses the request by a newer map. Returns false, and changes nothing, if it concerns more than one key of its shard.
+    /// Reroutes the request by a newer map. Returns false, and changes nothing, if it concerns more than one key.
     pub fn reroute(&mut self, map: &ShardMap) -> bool {
         let Some(shard) = find_shard(map, &self.request) else {
             return false;

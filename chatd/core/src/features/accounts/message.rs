@@ -9,21 +9,21 @@ use crate::codec::codec_enum;
 pub enum AccountRead {
     /// The user's profile, answered by PROFILES_PAGE.
     Profile {
-        /// A user of another app is not found.
+        /// The requester's app. A user of another app is not found.
         app: String,
     },
     /// The user's devices, answered by DEVICES_PAGE.
     Devices {
-        /// A user of another app is not found.
+        /// The requester's app. A user of another app is not found.
         app: String,
         /// The device that asks, or 0.
         current: DeviceId,
     },
     /// The user's ban and mute in the app, answered by SANCTIONS_PAGE.
     Sanctions {
-        /// A user of another app is not found.
+        /// The requester's app. A user of another app is not found.
         app: String,
-        /// Those that have ended at this time are left out.
+        /// Bans and mutes that have ended at this time are left out.
         now_ms: u64,
     },
     /// The account data that changed after a version, answered by ACCOUNT_DATA_PAGE.

@@ -12,7 +12,7 @@ pub struct Block {
     /// That user's name, if the client gave it.
     #[prost(string, tag = "3")]
     pub other_name: String,
-    /// False unblocks.
+    /// True to block, and false to unblock.
     #[prost(bool, tag = "4")]
     pub blocked: bool,
 }

@@ -1,11 +1,11 @@
-//! The command with which users are erased and disks are purged. `crate::erasure` orders its steps.
+//! The command with which users are erased and disks are purged. The `procedure` module orders its steps.
 
 use crate::rows::erasure::Reopen;
 
 /// The request to erase a user, with its progress. Shard 0 keeps it for ever. It holds no user name.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Erasure {
-    /// Ids rise with time. A new request has 0.
+    /// The erasure's id, or 0 in a new request. Ids rise with time.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The user's app.
@@ -17,7 +17,7 @@ pub struct Erasure {
     /// Whether the user's messages and name also leave the conversations of others.
     #[prost(bool, tag = "4")]
     pub messages: bool,
-    /// When it was requested. All times are in ms since 1970.
+    /// When the erasure was requested. All times are in ms since 1970.
     #[prost(uint64, tag = "5")]
     pub requested_ms: u64,
     /// When the data must have left the disks.
@@ -64,13 +64,13 @@ pub enum EraseStep {
     /// In shard 0, begins the purge round with this number.
     #[prost(uint64, tag = "6")]
     BeginRound(u64),
-    /// In every data shard, has the runs rewritten if anything was deleted.
+    /// In every data shard, schedules the rewrite of the runs if anything was deleted.
     #[prost(message, tag = "7")]
     Rewrite(Rewrite),
     /// In shard 0, records what a round still waits for.
     #[prost(message, tag = "8")]
     Report(RoundReport),
-    /// In the user's own shard, has the next flush delete the inbox. The user stays closed.
+    /// In the user's own shard, makes the next flush delete the inbox. The user stays closed.
     #[prost(message, tag = "9")]
     Empty(Reopen),
 }

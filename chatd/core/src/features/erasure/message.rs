@@ -90,7 +90,7 @@ pub struct Found {
     /// The state of the purge rounds.
     #[prost(message, required, tag = "1")]
     pub ledger: Ledger,
-    /// Erasures.
+    /// The erasures that were read.
     #[prost(message, repeated, tag = "2")]
     pub erasures: Vec<Erasure>,
     /// For each erasure, when all nodes had purged it, or 0.
@@ -128,7 +128,7 @@ pub struct Found {
     pub shards: u32,
 }
 
-/// How far an outbox has got.
+/// The progress of an outbox.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct OutboxMark {
     /// The destination shard.
@@ -137,7 +137,7 @@ pub struct OutboxMark {
     /// The newest row.
     #[prost(uint64, tag = "2")]
     pub last: u64,
-    /// The rows up to here are applied and deleted.
+    /// The last row that is applied and deleted.
     #[prost(uint64, tag = "3")]
     pub confirmed: u64,
 }
@@ -145,7 +145,7 @@ pub struct OutboxMark {
 /// A group or channel that a user has joined at some time.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GroupOfUser {
-    /// Its id.
+    /// The group's id.
     #[prost(fixed64, tag = "1")]
     pub group: u64,
     /// The name that the user last saw.

@@ -27,13 +27,13 @@ pub struct GroupOp {
     /// The op id, 16 bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub op_id: Bytes,
-    /// The group that is made or changed.
+    /// The group that is created or changed.
     #[prost(fixed64, tag = "5")]
     pub group: u64,
-    /// `chat_proto::frame::group_change::Kind`.
+    /// The kind of change, a `chat_proto::frame::group_change::Kind`.
     #[prost(int32, tag = "6")]
     pub change: i32,
-    /// Created or renamed: the group's name.
+    /// The group's name, in a creation or a renaming.
     #[prost(string, tag = "7")]
     pub name: String,
     /// The members concerned. Removals and role changes carry only ids, and the body has the names.
@@ -90,16 +90,16 @@ pub struct GroupOp {
 /// An outbox entry that delivers a group message to the members in the destination shard.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GroupMessage {
-    /// The group whose roster says who gets it.
+    /// The group, whose roster lists the recipients.
     #[prost(fixed64, tag = "1")]
     pub group: u64,
-    /// Its place in the group's log.
+    /// The message's number in the group's log.
     #[prost(uint64, tag = "2")]
     pub group_seq: u64,
-    /// As the group's home numbered it: the same in every inbox.
+    /// The id that the group's home has assigned. It is the same in every inbox.
     #[prost(int64, tag = "3")]
     pub msg_id: i64,
-    /// The member whose own event it is.
+    /// The member who sent the message.
     #[prost(fixed64, tag = "4")]
     pub sender: u64,
     /// The sender's name.
@@ -111,7 +111,7 @@ pub struct GroupMessage {
 /// all members, then removes members.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GroupChanged {
-    /// The event; none with entries that only carry more of `joined` or `left`.
+    /// The event, or `None` in an entry that only carries more of `joined` or `left`.
     #[prost(message, optional, tag = "1")]
     pub event: Option<GroupMessage>,
     /// The app of the group and all its members.
@@ -173,7 +173,7 @@ impl GroupOp {
         self.data.as_ref()?.avatar_url.as_deref()
     }
 
-    /// Whether it is a creation, an addition or a join.
+    /// Whether the operation is a creation, an addition or a join.
     pub(crate) fn adds_members(&self) -> bool {
         [Kind::Created, Kind::Added]
             .map(i32::from)

@@ -31,7 +31,7 @@ pub struct MediaFile {
     /// When the upload began, in ms since 1970.
     #[prost(uint64, tag = "8")]
     pub created_ms: u64,
-    /// Where the file is in its life.
+    /// The file's state.
     #[prost(enumeration = "MediaState", tag = "9")]
     pub state: i32,
     /// When the file is removed unless it is stored, in ms since 1970.
@@ -87,7 +87,7 @@ pub struct MediaChange {
     /// The file's secret. The change leaves alone a later file that has the same id.
     #[prost(bytes = "bytes", tag = "3")]
     pub secret: Bytes,
-    /// What happens.
+    /// The change to make.
     #[prost(oneof = "MediaStep", tags = "4, 5, 6, 7, 8, 9")]
     pub step: Option<MediaStep>,
 }

@@ -52,7 +52,7 @@ pub struct MediaUsage {
     /// The number of files.
     #[prost(uint32, tag = "2")]
     pub files: u32,
-    /// The number of those that are being uploaded.
+    /// The number of files that are being uploaded.
     #[prost(uint32, tag = "3")]
     pub uploads: u32,
     /// The part of `bytes` that only reports keep.

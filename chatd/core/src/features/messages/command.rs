@@ -10,7 +10,7 @@ pub struct Send {
     /// The sender's app.
     #[prost(string, tag = "1")]
     pub app: String,
-    /// The user of the session that asked.
+    /// The user who sends the message.
     #[prost(fixed64, tag = "2")]
     pub sender: u64,
     /// The sender's name.
@@ -25,7 +25,7 @@ pub struct Send {
     /// The receiver's name, if the client named one: its inbox may be created.
     #[prost(string, optional, tag = "6")]
     pub to_name: Option<String>,
-    /// Highest msg_id seen by the sender; 0 for none.
+    /// The highest message id that the sender has seen, or 0.
     #[prost(int64, tag = "7")]
     pub after: i64,
     /// The client id of the preceding message in flight, or empty.
@@ -75,7 +75,7 @@ impl Send {
 /// An outbox entry that records a user's own message in that user's inbox.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SentCopy {
-    /// The sender, whose inbox gets it.
+    /// The sender, whose inbox gets the sent copy.
     #[prost(fixed64, tag = "1")]
     pub sender: u64,
     /// The sender's app.
@@ -90,7 +90,7 @@ pub struct SentCopy {
     /// The receiver's name.
     #[prost(string, tag = "5")]
     pub conversation_name: String,
-    /// The message's number.
+    /// The message's id.
     #[prost(int64, tag = "6")]
     pub msg_id: i64,
     /// An earlier account of the receiver was erased, so the conversation's name is stored again.

@@ -5,13 +5,13 @@ use bytes::Bytes;
 /// A key of the server API, as shard 0 stores it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ApiKey {
-    /// Random. It is also the public part of the key's text.
+    /// The key's random id, which is also the public part of its text.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     /// The only app in which the key is valid.
     #[prost(string, tag = "2")]
     pub app: String,
-    /// A label for people.
+    /// A human-readable label.
     #[prost(string, tag = "3")]
     pub name: String,
     /// The names of its scopes.
@@ -20,7 +20,7 @@ pub struct ApiKey {
     /// BLAKE3 of the key's text, which is never stored.
     #[prost(bytes = "bytes", tag = "5")]
     pub hash: Bytes,
-    /// When it was created, in ms since 1970.
+    /// When the key was created, in ms since 1970.
     #[prost(uint64, tag = "6")]
     pub created_ms: u64,
 }
@@ -39,16 +39,16 @@ pub struct ApiKeyChange {
 /// A webhook endpoint, as shard 0 stores it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Endpoint {
-    /// Random, and above the id of the push queue. It names the endpoint's queue in every shard.
+    /// A random id above that of the push queue. It names the endpoint's queue in every shard.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     /// The app whose events it receives.
     #[prost(string, tag = "2")]
     pub app: String,
-    /// Unique within the app.
+    /// The endpoint's name, which is unique within the app.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// Where events are posted.
+    /// The URL to which events are posted.
     #[prost(string, tag = "4")]
     pub url: String,
     /// The key of the signatures.
@@ -88,7 +88,7 @@ pub struct Settle {
     /// The queue of the events.
     #[prost(fixed64, tag = "1")]
     pub queue: u64,
-    /// In the order in which the events were taken.
+    /// The outcomes, in the order in which the events were taken.
     #[prost(message, repeated, tag = "2")]
     pub outcomes: Vec<Outcome>,
     /// The [`Endpoint::retry_ms`].
@@ -134,10 +134,10 @@ pub struct Replay {
     /// The queue of the dead letters.
     #[prost(fixed64, tag = "1")]
     pub queue: u64,
-    /// Their numbers. A number that is no dead letter is skipped.
+    /// The numbers of the dead letters. Any other number is skipped.
     #[prost(uint64, repeated, tag = "2")]
     pub numbers: Vec<u64>,
-    /// Whether they are deleted instead.
+    /// Whether the dead letters are deleted instead of queued again.
     #[prost(bool, tag = "3")]
     pub discard: bool,
 }
@@ -196,7 +196,7 @@ pub struct TokenOwner {
     /// The device.
     #[prost(fixed64, tag = "3")]
     pub device: u64,
-    /// When it subscribed, in ms since 1970.
+    /// When the device subscribed, in ms since 1970.
     #[prost(uint64, tag = "4")]
     pub since_ms: u64,
 }

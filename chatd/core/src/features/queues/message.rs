@@ -25,13 +25,13 @@ pub struct Batch {
 /// A queue of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct QueueStatus {
-    /// Its id.
+    /// The queue's id.
     #[prost(fixed64, tag = "1")]
     pub queue: u64,
-    /// Its counters.
+    /// The queue's counters.
     #[prost(message, required, tag = "2")]
     pub state: QueueState,
-    /// Its endpoint was deleted, so its rows are to be purged.
+    /// Whether the queue's endpoint was deleted, so that its rows are to be purged.
     #[prost(bool, tag = "3")]
     pub is_orphaned: bool,
 }

@@ -21,7 +21,7 @@ pub struct RankingModel {
     /// Rises with every change, and is never 0 in a stored model.
     #[prost(uint64, tag = "2")]
     pub version: u64,
-    /// Whether it is trained and used.
+    /// Whether the model is trained and used.
     #[prost(enumeration = "RankingMode", tag = "3")]
     pub mode: i32,
     /// A send counts if its user has sent nothing for this long.
@@ -33,7 +33,7 @@ pub struct RankingModel {
     /// For each feature, the decaying sum of its squared gradients.
     #[prost(double, repeated, tag = "6")]
     pub squared_gradients: Vec<f64>,
-    /// The sends on which it has been trained.
+    /// The number of sends on which the model has been trained.
     #[prost(uint64, tag = "7")]
     pub sends: u64,
     /// The evaluation, for each bucket of users.

@@ -105,7 +105,7 @@ impl Cursor {
     }
 }
 
-/// Searches one log after the other. Each of its cursors also continues the whole search in a new `Sequence`.
+/// Searches the logs one at a time. Each of its cursors also continues the whole search in a new `Sequence`.
 #[derive(Debug, Default)]
 pub struct Sequence {
     /// The rest of the last page's `others`, once a page has had some.

@@ -9,14 +9,14 @@ use crate::codec::{codec_protobuf, codec_struct};
 /// A read of the spans that one shard has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
-    /// It tells the answer from that to an earlier round, which a retry can repeat.
+    /// The round's number. It tells the answer from that to an earlier round, which a retry can repeat.
     pub(super) number: u32,
     pub(super) filter: Filter,
     /// Each span, with the stored bytes of it that are scanned.
     pub(super) spans: Vec<(Span, u64)>,
     /// No further span is begun after this many bytes.
     pub(super) bytes: u64,
-    /// The most results.
+    /// The most results to return.
     pub(crate) limit: u32,
 }
 
