@@ -89,7 +89,7 @@ pub struct Host<S: ShardStore> {
     dirty: BTreeSet<ShardId>,
     timers: Timers,
     fair_queue: FairQueue,
-    /// Shards that are here and cannot be stepped, and why.
+    /// The local shards that cannot be stepped, each with the reason.
     down: BTreeMap<ShardId, Down>,
     ticks: Ticks,
     /// The shards that may use [`poll::RECOVERY_BYTES`].
@@ -160,7 +160,7 @@ impl<S: ShardStore> Host<S> {
             .iter()
             .flatten()
             .find_map(|it| it.sole_member_on(self.shared.settings.node));
-        // The only member has a new id, and corrects the row when it leads.
+        // If the sole member has a new id, the stored row is outdated. The member corrects it when it leads.
         let ignores_row = has_founded && recorded.is_some_and(|it| it != replica)
             || is_planted!(KeepsOldVoters) && self.down.contains_key(&shard);
         let members = match &row {
@@ -292,7 +292,7 @@ impl<S: ShardStore> Host<S> {
             .look_who_may_lead(&mut self.shards, &self.shared, &mut self.dirty);
     }
 
-    /// Flushes the shards that hold most in memory, a few at a time.
+    /// Flushes the shards that use the most memory, a few at a time.
     fn flush_largest(&mut self) {
         for id in
             storage::memory::when_short(storage::memory::held(&self.shards), &self.shared.settings)
@@ -308,7 +308,7 @@ impl<S: ShardStore> Host<S> {
         shard.is_some_and(|shard| shard.leader.is_some())
     }
 
-    /// Which shard owns which keys.
+    /// The shard map, which says which shard owns which keys.
     #[must_use]
     pub fn map(&self) -> &ShardMap {
         &self.shared.settings.map

@@ -8,7 +8,7 @@ use super::{Counters, Host, HostSettings, PanicContext, ShardStatus};
 use crate::store::ShardStore;
 
 impl<S: ShardStore> Host<S> {
-    /// The settings that it was created with.
+    /// The settings that the host was created with.
     #[must_use]
     pub const fn settings(&self) -> &HostSettings {
         &self.shared.settings
@@ -55,7 +55,7 @@ impl<S: ShardStore> Host<S> {
         Arc::clone(&self.shared.panic_context)
     }
 
-    /// What was done since the host began.
+    /// The counters of what the host has done since it was created.
     #[must_use]
     pub const fn counters(&self) -> &Counters {
         &self.shared.counters

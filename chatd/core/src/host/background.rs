@@ -7,7 +7,7 @@ use super::{leader::Leading, shared::Shared};
 use crate::store::{ShardStore, Unreadable};
 
 impl<S: ShardStore> Leading<'_, S> {
-    /// Does what a leader can do now.
+    /// Does all the work that a leader can do now.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
         self.release_writes(shared);
         self.propose_split(shared);

@@ -32,12 +32,12 @@ const TIMELY_MS: u64 = 20;
 /// A conversation whose writes wait for this long is reported.
 const REPORTED_WAIT_MS: u64 = 500;
 
-/// Who pays for a write.
+/// The app and the conversation that are charged for a write.
 struct Payer<'a> {
     app: &'a str,
-    /// A group, or else the user who writes. Writes with the same one stay in order.
+    /// The group, or else the user who writes. The writes of one conversation stay in order.
     conversation: u64,
-    /// The users whom the write adds to its group or removes.
+    /// The number of users whom the write adds to its group or removes from it.
     named: usize,
     is_urgent: bool,
 }
@@ -143,7 +143,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let (limits, state) = (self.pool_limits(shared), &mut *self.state);
         let mut rows = |request: &Request, is_group_changing: bool| {
             let rows = remote_rows(state.replica.store(), request);
-            // A refusal by the applied rows says nothing while a join or an unmute is ahead of the write.
+            // A dry run on the applied rows proves nothing while a join or an unmute is ahead of the write.
             let is_void = rows > limits.light
                 && !is_group_changing
                 && dry_run::delivers_nothing(state, shared, request);

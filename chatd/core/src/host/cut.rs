@@ -22,7 +22,7 @@ use crate::{
 
 /// The most messages that wait for a cut. Further ones are dropped, and their sources resend them.
 const MAX_WAITING: usize = 256;
-/// The same bound for the bodies of their outbox entries.
+/// The most bytes of bodies in the outbox entries of the waiting messages.
 const MAX_WAITING_BYTES: usize = 1 << 20;
 
 impl<S: ShardStore> Leading<'_, S> {

@@ -19,10 +19,10 @@ pub use status::{Counters, ShardStatus, TransferStatus};
 /// Why a shard cannot be added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostError {
-    /// It is here already.
+    /// The host already has the shard.
     #[error("shard {0} is hosted by this thread already")]
     Twice(ShardId),
-    /// Raft refuses its log.
+    /// Raft refuses the shard's log.
     #[error(transparent)]
     Replica(#[from] ReplicaError),
 }

@@ -39,7 +39,7 @@ use crate::{
 /// The soft state of a shard's leader for one term.
 #[derive(Debug, Default)]
 pub(crate) struct Leader {
-    /// Since when it leads.
+    /// When this replica began to lead.
     pub(super) since_ms: u64,
     pub(super) backpressure: Backpressure,
     pub(super) proposals: Proposals,
@@ -59,7 +59,7 @@ pub(crate) struct Leader {
     pub(super) cut: CutState,
     pub(super) planner: Planner,
     pub(super) share: Share,
-    /// On shard 0, what the other shards store.
+    /// On shard 0, the sizes that the other shards have reported.
     pub(super) sizes: SizeReports,
     pub(super) wal_full: WalStall,
     pub(super) moves: Moves,
@@ -131,7 +131,7 @@ impl Leader {
         self.features.leaders_changed(now, shards) || has_resends
     }
 
-    /// Whether there is something to do at once.
+    /// Whether the leader has work that can be done at once.
     pub(super) fn has_more(&self, now_ms: u64) -> bool {
         self.proposals.has_more(now_ms) || self.delivery.wants_pages()
     }

@@ -43,7 +43,7 @@ const REPORT_INTERVAL_MS: u64 = 500;
 const MAX_LAG_MS: u64 = 500;
 
 impl<S: ShardStore> Leading<'_, S> {
-    /// A member's node reports that the replica can never run again.
+    /// Records a request to rebuild a member, whose node has reported that the replica can never run again.
     pub(super) fn rebuild_wanted(&mut self, replica: u64) {
         if self.state.replica.members().contains(ReplicaId(replica)) {
             self.leader.moves.damaged.insert(replica);
@@ -51,7 +51,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Shard 0 takes the report of a shard's leader, which repeats it if it is lost.
+    /// Takes the placement that a shard's leader reports to shard 0. The leader repeats a report that is lost.
     pub(super) fn placement_reported(&mut self, from: ShardId, placement: Placement) {
         if self.state.id == SYSTEM && self.state.level().has(Feature::Membership) {
             let shard = from.0.into();
@@ -134,7 +134,7 @@ impl<S: ShardStore> Leading<'_, S> {
             && own.voters().iter().all(is_settled)
     }
 
-    /// Whether an entry is applied that this leader proposed after it had applied the last change.
+    /// Whether this leader has applied an entry that it proposed after it had applied the last change.
     fn pass_barrier(&mut self) -> bool {
         let (moves, state) = (&mut self.leader.moves, &mut *self.state);
         if moves.barrier.is_none()
@@ -195,7 +195,7 @@ impl<S: ShardStore> Leading<'_, S> {
         self.propose_change(shared, change, next);
     }
 
-    /// A change is small and may be what frees a full disk, so it uses the WAL reserve.
+    /// Proposes a membership change. It is small and may be what frees a full disk, so it uses the WAL reserve.
     fn propose_change(&mut self, shared: &mut Shared, change: MemberChange, next: Placement) {
         let (unix_ms, epoch) = (shared.now.unix_ms, shared.settings.map.epoch);
         let mut batch = BatchBuilder::with_rules(self.state.rules(), unix_ms, epoch);

@@ -29,7 +29,7 @@ pub struct ShardPosition {
 }
 
 impl PanicContext {
-    /// A step of this shard begins.
+    /// Records that a step of a shard begins.
     pub fn enter(&self, place: ShardPosition) {
         self.shard
             .store(u32::from(place.shard.0) + 1, Ordering::Relaxed);
@@ -37,12 +37,12 @@ impl PanicContext {
         self.served.store(place.served, Ordering::Relaxed);
     }
 
-    /// This position is applied now.
+    /// Records the log index that is being applied.
     pub fn apply(&self, position: u64) {
         self.position.store(position, Ordering::Relaxed);
     }
 
-    /// The step is over.
+    /// Records that the step has ended.
     pub fn leave(&self) {
         self.shard.store(0, Ordering::Relaxed);
     }

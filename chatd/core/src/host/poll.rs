@@ -20,8 +20,8 @@ const FAN_OUT_PER_POLL: usize = 32;
 pub(super) const RECOVERY_BYTES: usize = 32 * 1024 * 1024;
 
 impl<S: ShardStore> Host<S> {
-    /// Proposes what was collected, takes what is ready, applies what is committed and
-    /// delivers, until nothing more can be done without the disk.
+    /// Proposes queued commands, takes Raft's ready state, applies committed entries and delivers their effects, until
+    /// nothing more can be done without the disk.
     pub fn poll(&mut self, now: Now, out: &mut Vec<Effect>) {
         self.shared.now = now;
         while now.mono_ms >= self.ticks.due_ms() && !self.shards.is_empty() {
@@ -46,8 +46,7 @@ impl<S: ShardStore> Host<S> {
         self.advance_dirty(out);
     }
 
-    /// When [`Host::poll`] is due if nothing happens before, on the clock that never
-    /// goes back.
+    /// When [`Host::poll`] is due if no event arrives earlier, on the monotonic clock.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
         if self.shards.is_empty() {

@@ -22,12 +22,12 @@ pub fn refused(request: &Request, refusal: Refusal) -> Option<(SessionId, ToSess
     req.map(|req| (session, ToSession::Refused { req, refusal }))
 }
 
-/// When to try again what a shard cannot do yet.
+/// The retry delay for a request that a shard cannot serve yet.
 const RETRY_MS: u32 = 200;
 /// The retry delay for a request that found no WAL space.
 const WAL_SPACE_RETRY_MS: u32 = 500;
 
-/// The shard does not lead yet, or has no settings.
+/// The refusal while the shard does not lead yet, or has no settings.
 pub(super) fn starting(shard: ShardId) -> Refusal {
     let starting = format!("shard {shard} is starting: try again");
     Refusal {
@@ -36,7 +36,7 @@ pub(super) fn starting(shard: ShardId) -> Refusal {
     }
 }
 
-/// The shard is here and cannot be stepped.
+/// The refusal of a local shard that cannot be stepped.
 pub(super) fn stopped(shard: ShardId, reason: &str) -> Refusal {
     let why = format!("shard {shard} is unavailable: {reason}");
     Refusal::new(Code::Damaged, why)
@@ -55,13 +55,12 @@ pub(super) fn too_many_scans() -> Refusal {
     }
 }
 
-/// The disk is full.
 pub(super) fn disk_full() -> Refusal {
     let full = "the server's disk is full: nothing is accepted until space is freed";
     Refusal::new(Code::DiskFull, full)
 }
 
-/// The WAL has no space, or the shard uses more than its share.
+/// The refusal while the WAL has no space, or the shard uses more than its share.
 pub(super) fn wal_full() -> Refusal {
     let full = "the server's disk cannot keep up with the writes: try again later";
     Refusal {
@@ -70,7 +69,7 @@ pub(super) fn wal_full() -> Refusal {
     }
 }
 
-/// An entry that the shard proposed seconds ago is still not applied.
+/// The refusal while an entry that the shard proposed seconds ago is still not applied.
 pub(super) fn stalled() -> Refusal {
     let behind = "the shard is seconds behind with earlier writes: try again later";
     Refusal {
@@ -79,7 +78,7 @@ pub(super) fn stalled() -> Refusal {
     }
 }
 
-/// Earlier writes of the conversation or its app are not delivered yet. `count` spreads the retries over a second.
+/// The refusal while earlier writes of the conversation or app are undelivered. `count` spreads retries over a second.
 pub(super) fn undelivered(count: u64) -> Refusal {
     let busy =
         "this conversation or its app sends faster than the server can deliver: try again later";
@@ -89,7 +88,7 @@ pub(super) fn undelivered(count: u64) -> Refusal {
     }
 }
 
-/// A queue of reads is full.
+/// The refusal while a queue of reads is full.
 pub(super) fn too_many_reads() -> Refusal {
     let many = "too many reads are queued: try again";
     Refusal {

@@ -109,7 +109,7 @@ impl<S: ShardStore> Leading<'_, S> {
         Ok(())
     }
 
-    /// The first entries of a cluster.
+    /// Proposes the first entries of a new cluster.
     pub(super) fn bootstrap(&mut self, shared: &mut Shared) {
         let seed = shared.settings.seed;
         let random = |what: &str| {
@@ -181,7 +181,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Shard 0 commits the feature level of this node once that is higher than the cluster's.
+    /// On shard 0, proposes this node's feature level once that is higher than the cluster's.
     pub(super) fn commit_level(&mut self, shared: &Shared) {
         let Some(settings) = self
             .state

@@ -57,7 +57,7 @@ pub enum Backlog {
 pub(crate) struct Shared {
     /// The nodes whose links have a backlog. Their sessions get no pages for now.
     pub(super) busy: Vec<NodeId>,
-    /// Those of them whose sessions get no events at all.
+    /// The busy nodes whose sessions get no events at all.
     jammed: Vec<NodeId>,
     /// The bytes of events for each other node since the last backlog report, or `None` if there never
     /// was one.
@@ -89,7 +89,7 @@ pub(crate) struct Shared {
     pub(super) receipts: Pace,
     /// The pace of presence updates.
     pub(crate) presence: Pace,
-    /// The pace at which presence watches are sent again. It is separate, so that updates cannot delay them until they expire.
+    /// The pace at which presence watches are resent. It is separate, so updates cannot delay them until they expire.
     pub(crate) watches: Pace,
     /// The pace of TYPING. The excess is dropped.
     pub(crate) typing: Pace,

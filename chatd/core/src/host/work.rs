@@ -20,22 +20,22 @@ use crate::{
     store::{ReadRows as _, ShardStore},
 };
 
-/// Writing a row takes as long as this many bytes of a body.
+/// The bytes of a body that take as long to write as one row.
 pub(super) const ROW_BYTES: usize = 512;
-/// What every command counts, which covers a direct message.
+/// The rows that every command counts. They cover a direct message.
 const BASE_ROWS: usize = 8;
-/// An event, its posting, the head of its inbox and a notification. A join writes as many.
+/// The rows of one member's copy: event, posting, inbox head and notification. A join writes as many.
 pub(super) const MEMBER_ROWS: usize = 4;
-/// A mark, its old and its new version, the head of its inbox and its pending row.
+/// The rows of a mark: the mark itself, its old and its new version, the head of its inbox and its pending row.
 const MARK_ROWS: usize = 5;
-/// An outbox entry and the state of its outbox.
+/// The rows of an outbox entry: the entry itself and the state of its outbox.
 const OUTBOX_ROWS: usize = 2;
-/// A queued event and its retry.
+/// The rows of a queued event: the event itself and its retry.
 const QUEUED_ROWS: usize = 4;
 /// The assumed size of a group whose rows are not in memory.
 const COLD_MEMBERS: usize = 16;
 
-/// Whom the events of a group reach.
+/// The recipients of a group's events.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Audience {
     /// The inboxes that get a copy. A channel has none.
@@ -62,7 +62,7 @@ impl Audience {
     }
 }
 
-/// The number of users who join a group's roster.
+/// A group, and the number of users who join its roster.
 pub(super) type Joins = (GroupId, usize);
 
 /// Estimates the rows of the commands of one entry, without waiting for the disk.
@@ -128,7 +128,7 @@ impl<'a, S: ShardStore> Estimator<'a, S> {
             }
     }
 
-    /// The inboxes of this shard that an outbox entry changes, if it is one that multiplies.
+    /// The number of this shard's inboxes that an outbox entry changes, or 0 if the entry does not fan out.
     fn inboxes(&mut self, deliver: &Deliver) -> usize {
         match deliver.effect.as_ref().and_then(|it| it.effect.as_ref()) {
             Some(Effect::GroupMessage(message)) => self.roster(GroupId(message.group)),

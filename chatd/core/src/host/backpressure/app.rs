@@ -9,26 +9,26 @@ use crate::{host::work::MEMBER_ROWS, request::Request};
 
 /// A write is refused after it has waited for this long.
 const MAX_WAIT_MS: u64 = 2_000;
-/// A heavy write that was late pauses the heavy pool for this multiple of its delay, up to the time below. Otherwise the
-/// pool would keep a node that is short of CPU saturated, and every other request would wait at each of its threads.
+/// A late heavy write pauses the heavy pool for this multiple of its delay, up to the time below. Otherwise the pool
+/// would keep a node that is short of CPU saturated, and every other request would wait at each of its threads.
 const PAUSE_FACTOR: u64 = 3;
 const MAX_PAUSE_MS: u64 = 500;
 /// The most memory of the held writes of an app. One conversation may use a quarter of it.
 const MAX_HELD_BYTES: usize = 32 << 20;
 /// An app may hold this much even while others have used up the node's memory for held writes.
 const SURE_HELD_BYTES: usize = 256 << 10;
-/// What a held write counts besides its content.
+/// The bytes that a held write counts besides its content.
 const HELD_BYTES: usize = 1024;
 
 /// The limits of one app at one shard, in rows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// A conversation is light up to this. It is also the size of a turn.
+    /// The most rows of a light conversation. It is also the round-robin quantum of the others.
     pub(super) light: usize,
     /// The light and the heavy pool each admit a write while they are below their limit.
     pub(super) light_pool: usize,
     pub(super) heavy_pool: usize,
-    /// A conversation with so many overdue rows waits.
+    /// A conversation with this many overdue rows waits.
     pub(super) overdue: usize,
     /// A delivery that takes longer is late.
     pub(super) lag_ms: u64,
@@ -36,13 +36,13 @@ pub(super) struct Limits {
     pub(super) grace_ms: u64,
 }
 
-/// A request that makes other shards work.
+/// A request that causes work at other shards.
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) request: Request,
     /// The user whose writes stay in order, if any.
     pub(super) actor: Option<UserId>,
-    /// It passes the messages of other users, so that a flooded group can still be moderated.
+    /// Whether the write overtakes the messages of other users, so that a flooded group can still be moderated.
     pub(super) is_urgent: bool,
     pub(super) changes_group: bool,
     pub(super) rows: usize,
@@ -56,7 +56,7 @@ impl Write {
     }
 }
 
-/// What becomes of a new write.
+/// The decision about a new write.
 pub(super) enum Decision {
     Admitted(Request, Charge),
     Held,
@@ -83,7 +83,7 @@ impl Conversation {
         !write.is_urgent && self.balance.of(Pool::Overdue) >= limits.overdue
     }
 
-    /// Whether its rows in flight and its held writes together are few.
+    /// Whether the conversation's rows in flight and its held writes together are within the light limit.
     fn is_light(&self, limits: &Limits) -> bool {
         let mut rows = self.balance.of(Pool::Light) + self.balance.of(Pool::Heavy);
         self.held.iter().all(|write| {
@@ -107,7 +107,7 @@ pub(super) struct App {
     conversations: BTreeMap<u64, Conversation>,
     /// The conversations with held writes, in the order of their turns.
     turns: VecDeque<u64>,
-    /// The rows that the first of them has used of its turn.
+    /// The rows that the first conversation in `turns` has used of its quantum.
     turn_rows: usize,
     pub(super) paused_until_ms: u64,
     pub(super) held_bytes: usize,
@@ -139,7 +139,7 @@ impl App {
         // Behind a long queue the write would only be refused later.
         let is_long = conversation.held_bytes + write.bytes() > MAX_HELD_BYTES / 4
             || conversation.waited_ms(write.since_ms) >= MAX_WAIT_MS / 2 + limits.grace_ms;
-        // The first write of a conversation has a place even while others have used up the app's.
+        // A conversation's first write is held even while others have used up their part of the app's memory.
         let is_first = conversation.held.is_empty();
         let app_bytes = if may_hold {
             MAX_HELD_BYTES
@@ -215,7 +215,7 @@ impl App {
         Some((write.request, charge))
     }
 
-    /// Moves the conversation whose turn it is to the front. False if every conversation is blocked.
+    /// Moves the conversation whose turn it is to the front. Returns false if every conversation is blocked.
     fn advance_turn(&mut self, limits: &Limits) -> bool {
         for _ in 0..=self.turns.len() {
             let Some(conversation) = self.turns.front().map(|id| &self.conversations[id]) else {
@@ -264,8 +264,8 @@ impl App {
         self.conversations.is_empty()
     }
 
-    /// The held rows and the id of the conversation that has most, among those that have waited for `least_ms`, and
-    /// whether it is an import.
+    /// Returns the held rows and the id of the conversation with the most held rows, and whether it is an import. Only
+    /// conversations that have waited for `least_ms` count.
     pub(super) fn heaviest(&self, now_ms: u64, least_ms: u64) -> Option<(usize, u64, bool)> {
         let waiting = self.turns.iter().map(|id| (&self.conversations[id], *id));
         let waiting = waiting.filter(|(it, _)| it.waited_ms(now_ms) >= least_ms);

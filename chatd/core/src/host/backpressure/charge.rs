@@ -53,9 +53,9 @@ impl Balance {
 pub(in crate::host) struct Charge {
     rows: usize,
     pool: Pool,
-    /// Those of its app and of its conversation.
+    /// The balances of the write's app and of its conversation.
     balances: [Balance; 2],
-    /// Whether it stands for a change of a group until that is applied. Its parts never do.
+    /// Whether the charge stands for a change of a group until that is applied. The parts of a charge never do.
     is_change: bool,
 }
 

@@ -38,7 +38,7 @@ pub(super) fn delivers_nothing<S: ShardStore>(
     let effects = run.step(&context, &command);
     !run.missed_cache()
         && effects.is_ok_and(|it| match it.answer {
-            // Such a write may only be waiting for one in flight.
+            // A write with a retryable refusal may only be waiting for a write in flight.
             Some(Answer::Refused(refusal)) => !refusal.code.retryable(),
             _ => it.outbox.is_empty() && it.events.is_empty(),
         })

@@ -1,8 +1,8 @@
 //! Keeps the charges of one outbox stream until its destination has applied their entries.
 //!
 //! A destination without a leader must not fill the pools of every app, so its charges become overdue. While it works
-//! off its backlog, one light charge becomes overdue for every two entries that it applies. Light writes then go on at half of its
-//! speed, and the backlog shrinks.
+//! off its backlog, one light charge becomes overdue for every two entries that it applies. Light writes then go on at
+//! half of its speed, and the backlog shrinks.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use super::charge::{Charge, Pool};
 
 /// The light charges of a destination that has applied nothing for this long become overdue.
 const SLOW_MS: u64 = 250;
-/// After this time the heavy ones do too. Sooner, an overloaded destination would be given ever more.
+/// Heavy charges become overdue after this long. If that were sooner, an overloaded destination would get ever more.
 const STALLED_MS: u64 = 1_500;
 /// An overdue charge ends after this time, so a conversation's allowance of overdue rows is a rate.
 const OVERDUE_MS: u64 = 10_000;
@@ -19,7 +19,7 @@ const OVERDUE_MS: u64 = 10_000;
 struct Entry {
     number: u64,
     since_ms: u64,
-    /// Its destination may delay it on purpose, so its time says nothing about the load.
+    /// Whether the destination may delay the entry on purpose, so that its time says nothing about the load.
     lingers: bool,
     charge: Charge,
 }
@@ -45,9 +45,9 @@ impl Lane {
 /// The charged entries of a stream.
 #[derive(Debug, Default)]
 pub(in crate::host) struct Undelivered {
-    /// The light and the heavy ones.
+    /// The entries that were charged to the light pool, and those charged to the heavy pool.
     lanes: [Lane; 2],
-    /// When the destination last applied an entry, or was given one while it owed none.
+    /// When the destination last applied an entry, or was sent one while none was unconfirmed.
     progress_ms: u64,
     /// The applied entries of the backlog that have not made a charge overdue yet.
     credit: u64,

@@ -8,7 +8,7 @@ use crate::{compaction::Hold, message::ShardPayload, plant::is_planted, shard::b
 #[derive(Debug, Default)]
 pub(in crate::host) struct CutState {
     pub(super) applied: CutRow,
-    /// The highest number that a message has carried.
+    /// The highest cut number that a received message has carried.
     pub(super) received: u64,
     pub(super) waiting: Vec<(ShardId, ShardPayload)>,
     pub(super) waiting_bytes: usize,

@@ -18,15 +18,15 @@ use crate::{
 
 /// The most last-seen times that wait for a command.
 const MAX_SEEN_TIMES: usize = 100_000;
-/// Conversations a device may mark between two commands.
+/// The most conversations that a device may mark between two commands.
 pub(super) const MAX_MARKS: usize = 256;
-/// Devices in one command.
+/// The most devices in one command.
 const DEVICES_PER_COMMAND: usize = 256;
-/// Marks in one command.
+/// The most marks in one command.
 const MARKS_PER_COMMAND: usize = 256;
 /// The most events that are scanned for one device and command. The rest goes into a later command.
 const EVENTS_PER_DEVICE: usize = 4096;
-/// The most commands that the marks of one device reach into.
+/// The most commands that the marks of one device can span.
 pub(super) const COMMANDS_PER_DEVICE: usize =
     (EVENTS_PER_DEVICE + MAX_MARKS) / MARKS_PER_COMMAND + 1;
 /// The number of scanned events after which the remaining devices wait for the next batch.
@@ -34,10 +34,10 @@ const EVENTS_PER_FLUSH: u64 = 4 * EVENTS_PER_DEVICE as u64;
 
 #[derive(Debug, Default)]
 struct Collected {
-    /// The cursor before; `to` is the ACK, 0 if there is none.
+    /// The device's cursor before the ACK. `to` is the ACK, or 0 if there is none.
     from: u64,
     to: u64,
-    /// The device was told GAP up to here.
+    /// The end of the last GAP that the device was sent.
     gap: u64,
     seen: BTreeMap<ConversationId, MsgId>,
 }
@@ -57,7 +57,7 @@ pub(in crate::host) struct Acks {
 }
 
 impl Acks {
-    /// A device has acknowledged everything up to `to`; it had `from`.
+    /// Records that a device has acknowledged all events up to `to`. Its cursor was at `from`.
     pub(in crate::host) fn ack(
         &mut self,
         now_ms: u64,
@@ -84,7 +84,7 @@ impl Acks {
         self.ack(now_ms, user, device, gap, gap);
     }
 
-    /// A device has seen a conversation up to a message. False if it marks too many.
+    /// Records that a device has seen a conversation up to a message. Returns false if it marks too many conversations.
     pub(super) fn seen(
         &mut self,
         now_ms: u64,
@@ -103,7 +103,7 @@ impl Acks {
         true
     }
 
-    /// A foreground session of a user has ended.
+    /// Records the time at which a foreground session of a user has ended.
     pub(super) fn departed(&mut self, now: Now, user: UserId) {
         self.begin(now.mono_ms);
         if self.departures.len() < MAX_SEEN_TIMES {
@@ -185,7 +185,7 @@ impl Acks {
             marked += found.len();
             devices.push(ack(reached, found));
             if reached < collected.to {
-                // What is left goes with the next command.
+                // The remaining events go into a later command.
                 let rest = Collected {
                     from: reached,
                     seen: BTreeMap::new(),

@@ -43,7 +43,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Lets the sessions whose wait is over have pages again.
+    /// Offers pages again to the postponed sessions whose wait is over.
     pub(in crate::host) fn release_postponed(&mut self, now_ms: u64) {
         let postponed = &mut self.leader.sessions.postponed;
         while let Some((_, session)) = postponed.first().copied().filter(|of| of.0 <= now_ms) {

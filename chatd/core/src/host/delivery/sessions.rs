@@ -83,7 +83,7 @@ impl<S: ShardStore> Leading<'_, S> {
         {
             self.leader.sessions.attaching.insert(session, attachment);
         } else if shared.split_stage() != Stage::Ended {
-            // All sessions attach again at once.
+            // In a split all sessions reattach at once, so a full queue makes this one retry.
             shared.tell(session, ToSession::NotLed(self.state.id));
         } else {
             let full = "the shard's queue is full: connect again";
@@ -121,7 +121,7 @@ impl<S: ShardStore> Leading<'_, S> {
         shared: &mut Shared,
         waiting: WaitingAttach,
     ) {
-        // Unless the connection was lost meanwhile.
+        // The connection may have been lost meanwhile.
         if self.still_attaches(&waiting.attach) {
             self.attach_to_read(shared, waiting.attach, waiting.cursor);
         }
@@ -182,7 +182,7 @@ impl<S: ShardStore> Leading<'_, S> {
         waits
     }
 
-    /// The command is applied: the session begins.
+    /// Begins a session whose Attach command has been applied.
     pub(super) fn attached(
         &mut self,
         shared: &mut Shared,
@@ -355,7 +355,7 @@ impl<S: ShardStore> Leading<'_, S> {
         features.detached(&mut cx, session, feed.as_ref());
     }
 
-    /// A session ends with an error.
+    /// Closes a session with an error.
     pub(crate) fn close(&mut self, shared: &mut Shared, session: SessionId, refusal: Refusal) {
         self.detach(shared, session);
         shared.tell(session, ToSession::Close(refusal));
@@ -371,7 +371,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// A device has everything up to an event.
+    /// Takes a session's ACK of all events up to `inbox_seq`.
     pub(in crate::host) fn acknowledge(
         &mut self,
         shared: &mut Shared,
@@ -394,7 +394,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// A device has seen a conversation up to a message.
+    /// Takes a session's MARK, which says that its device has seen a conversation up to a message.
     pub(in crate::host) fn seen(
         &mut self,
         shared: &mut Shared,
@@ -418,7 +418,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Makes commands of the ACKs and MARKs that were collected, if it is time.
+    /// Proposes the collected ACKs and MARKs as commands, if a batch is due.
     pub(in crate::host) fn propose_acks(&mut self, shared: &Shared) -> Result<(), Unreadable> {
         if self
             .leader
@@ -447,7 +447,7 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(());
         }
         let leader = &mut *self.leader;
-        // Without WAL space they keep accumulating, which is safe because cursors and marks only grow.
+        // Without WAL space, ACKs and MARKs keep accumulating, which is safe because cursors and marks only grow.
         if shared.disk_full || !self.state.is_ready() || leader.proposals.is_short() {
             return Ok(());
         }

@@ -42,7 +42,7 @@ pub(crate) struct ReceiptSubscribers {
 #[derive(Debug, Default)]
 struct Group {
     sessions: BTreeMap<SessionId, UserId>,
-    /// By member.
+    /// The unsent marks, by member.
     untold: BTreeMap<u64, frame::Receipt>,
     /// The member whose mark was sent last.
     last: u64,
@@ -101,13 +101,13 @@ impl ReceiptSubscribers {
         self.by_session.keys().copied()
     }
 
-    /// All of all groups.
+    /// The number of subscriptions in all groups.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.groups.values().map(|group| group.sessions.len()).sum()
     }
 
-    /// A member's mark has changed.
+    /// Queues a member's changed mark for the subscribers of its group.
     pub(crate) fn changed(&mut self, mark: &RemoteMark) {
         let of = GroupId(mark.target);
         let Some(group) = self.groups.get_mut(&of) else {

@@ -15,22 +15,22 @@ pub enum Effect {
     /// Write and sync, then step `ToHost::Persisted`. The entries are readable in the
     /// store already. Those of one poll go into one write and one sync.
     Persist(ShardId, ToPersist),
-    /// Hand this to a session; if it is gone, drop it.
+    /// Hand this message to a session, or drop it if the session has ended.
     ToSession {
         /// The destination, which may have ended meanwhile.
         session: SessionId,
-        /// Its mailbox is bounded by credits.
+        /// The message. The session's mailbox is bounded by credits.
         message: ToSession,
     },
-    /// Hand this to the host where its destination is led. May be lost.
+    /// Hand this message to the host that leads its destination shard. It may be lost.
     ToShard(Box<ShardMessage>),
-    /// Hand this to another replica of a shard. May be lost.
+    /// Hand this message to another replica of a shard. It may be lost.
     ToPeer {
-        /// Where that replica is.
+        /// The node of the receiving replica.
         node: NodeId,
         /// The shard that sender and receiver are replicas of.
         shard: ShardId,
-        /// The host there is told `ToHost::Peer`.
+        /// The message, which that node's host takes as `ToHost::Peer`.
         message: Box<PeerMessage>,
     },
     /// This host has gained or lost the leadership of a shard.
@@ -45,15 +45,15 @@ pub enum Effect {
     Behind {
         /// The shard, which this host leads.
         shard: ShardId,
-        /// Where that replica is.
+        /// The node of the follower.
         node: NodeId,
     },
     /// Write the memtable that was frozen before this log index as segments, then step
     /// `ToHost::Flushed`.
     Flush {
-        /// Whose memtable was frozen.
+        /// The shard whose memtable was frozen.
         shard: ShardId,
-        /// The position of the flush.
+        /// The log index of the flush.
         position: u64,
     },
     /// The shard has reached its Split. Once [`Host::awaits_child`](crate::host::Host::awaits_child) says so, give
@@ -67,39 +67,39 @@ pub enum Effect {
     /// The shard's merge plans have changed. Execute those that are ready, and step
     /// `ToHost::Merged` after each.
     MergePlanned {
-        /// Whose plans they are.
+        /// The shard whose plans have changed.
         shard: ShardId,
     },
     /// Find out whether a run needs a rewrite, and step `ToHost::DryRunEnded`. The leader repeats its request
     /// whenever its runs change.
     DryRun {
-        /// Whose run it is.
+        /// The shard that has the run.
         shard: ShardId,
         /// The run and the round.
         request: crate::compaction::DryRun,
     },
-    /// Read this from the segments on another thread, so that it is in memory, then
-    /// step `ToHost::Warmed`. At most [`MAX_WARMING`](crate::host::MAX_WARMING) are on their way.
+    /// Run this lookup on the segments on another thread, so that its data is cached, then step `ToHost::Warmed`. At
+    /// most [`MAX_WARMING`](crate::host::MAX_WARMING) such reads are in flight.
     Warm {
-        /// Whose rows are cold.
+        /// The shard whose rows are not cached.
         shard: ShardId,
-        /// Its number in this host.
+        /// The number of the read in this host.
         ticket: u64,
-        /// To be run on what segments hold.
+        /// The lookup to run on the segments.
         lookup: Box<Lookup>,
     },
-    /// Run this scan on a background thread, then step `ToHost::Scanned`. It counts as one of those reads.
+    /// Run this scan on a background thread, then step `ToHost::Scanned`. It counts against `MAX_WARMING`.
     Scan {
-        /// Whose rows are scanned.
+        /// The shard whose rows are scanned.
         shard: ShardId,
-        /// Its number in this host.
+        /// The number of the scan in this host.
         ticket: u64,
-        /// What is scanned.
+        /// The scan to run.
         scan: Box<Scan>,
     },
     /// The shard stops: its data cannot be read, or needs a newer version.
     Stop {
-        /// It is not stepped any more.
+        /// The shard, which is no longer stepped.
         shard: ShardId,
         /// The reason, for the operator.
         reason: String,

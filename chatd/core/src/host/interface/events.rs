@@ -26,43 +26,43 @@ pub enum ToHost {
         /// The message, which may be lost, duplicated or reordered.
         message: Box<PeerMessage>,
     },
-    /// Everything up to this ready of a shard is on the disk.
+    /// A shard's Raft `Ready`s are durable up to and including this one.
     Persisted {
-        /// Whose log it is in.
+        /// The shard whose log was written.
         shard: ShardId,
-        /// As `Effect::Persist` has it.
+        /// The number of the `Ready`, as in `Effect::Persist`.
         ready: u64,
     },
     /// The oldest frozen memtable cannot be written. The shard stops, because its log would grow
     /// without bound.
     CannotFlush {
-        /// Whose memtable it was.
+        /// The shard whose memtable cannot be written.
         shard: ShardId,
         /// The reason, for the operator.
         reason: String,
     },
     /// The oldest frozen memtable is now in segments.
     Flushed {
-        /// Whose memtable it was.
+        /// The shard whose memtable was written.
         shard: ShardId,
     },
     /// The output of a merge has replaced its inputs.
     Merged {
-        /// Whose runs they were.
+        /// The shard whose runs were merged.
         shard: ShardId,
     },
     /// A dry run has ended.
     DryRunEnded {
-        /// Whose run it was.
+        /// The shard that has the run.
         shard: ShardId,
-        /// What was asked.
+        /// The request from `Effect::DryRun`.
         request: crate::compaction::DryRun,
         /// Whether the run needs its rewrite.
         is_affected: bool,
     },
     /// The failure detector reports that a node is down.
     Gone {
-        /// What it led needs another leader.
+        /// The node. The shards that it led need another leader.
         node: NodeId,
     },
     /// The sessions of a node are detached. They get nothing more until they attach again.
@@ -76,23 +76,23 @@ pub enum ToHost {
         /// The shards, on any node.
         shards: BTreeSet<ShardId>,
     },
-    /// The log's budget or the node's memory wants this shard flushed.
+    /// The WAL's budget or the node's memory requires a flush of this shard.
     FlushWanted {
-        /// The one with the oldest entries, or with most in memory.
+        /// The shard with the oldest entries, or with the most bytes in memory.
         shard: ShardId,
     },
-    /// What `Effect::Warm` asked for was read, whatever came of it.
+    /// The read of an `Effect::Warm` has ended, whatever its result.
     Warmed {
-        /// Whose rows were read.
+        /// The shard whose rows were read.
         shard: ShardId,
-        /// As the effect numbered it.
+        /// The ticket from `Effect::Warm`.
         ticket: u64,
     },
     /// The result of `Effect::Scan`.
     Scanned {
-        /// Whose rows were scanned.
+        /// The shard whose rows were scanned.
         shard: ShardId,
-        /// As the effect numbered it.
+        /// The ticket from `Effect::Scan`.
         ticket: u64,
         /// What the scan has found.
         scanned: Result<Scanned, Unreadable>,

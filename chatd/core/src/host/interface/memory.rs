@@ -13,7 +13,7 @@ const TURN_MS: u64 = 5_000;
 /// The bytes of each part, in the order of [`MemoryUse::PARTS`].
 pub(in crate::host) type Parts = [u64; MemoryUse::PARTS.len()];
 
-/// Each host adds its share on every tick.
+/// The memory that a node's hosts use, by part. Each host adds its share on every tick.
 #[derive(Debug, Default)]
 pub struct MemoryUse {
     parts: [AtomicU64; Self::PARTS.len()],
@@ -33,7 +33,7 @@ impl MemoryUse {
         self.parts.each_ref().map(|it| it.load(Relaxed))
     }
 
-    /// Says whether the process is about to reach the limit at which it would be killed.
+    /// Records whether the process is about to reach the memory limit at which it would be killed.
     pub fn set_exhausted(&self, is_exhausted: bool) {
         self.is_exhausted.store(is_exhausted, Relaxed);
         if !is_exhausted {
@@ -41,7 +41,7 @@ impl MemoryUse {
         }
     }
 
-    /// Whether the process is about to reach that limit.
+    /// Whether the process is about to reach the memory limit at which it would be killed.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.is_exhausted.load(Relaxed)

@@ -29,7 +29,7 @@ pub struct HostSettings {
     /// The limits that clients are told. `group_members`, `devices`, `content_bytes` and `mentions`
     /// become cluster settings at bootstrap, and are read from the log afterwards.
     pub limits: Limits,
-    /// Bytes of one destination's outbox; the cluster's setting at bootstrap.
+    /// The most bytes in the outbox for one destination. It becomes a cluster setting at bootstrap.
     pub outbox_bytes: u64,
     /// Whether only users who have connected can receive messages. It becomes a cluster setting at
     /// bootstrap.
@@ -47,19 +47,19 @@ pub struct HostSettings {
     pub presence_coalesce_ms: u64,
     /// The time after which a session that is behind and sends no CREDIT or ACK is closed.
     pub slow_consumer_ms: u64,
-    /// Bytes applied after which a flush is proposed.
+    /// The number of applied bytes after which a flush is proposed.
     pub flush_bytes: u64,
-    /// Bytes that the shards of the node hold unflushed together, beyond which the largest are flushed.
+    /// The budget for the unflushed bytes of all the node's shards. Beyond it, the largest are flushed.
     pub memory_bytes: u64,
     /// The number of hosts that share `memory_bytes`, at least 1.
     pub hosts: u64,
-    /// The unflushed bytes of all those hosts.
+    /// The unflushed bytes of all hosts that share `memory_bytes`.
     pub held_bytes: Arc<AtomicU64>,
     /// The memory of the node's memtables, logs and queued commands at which writes are refused.
     pub max_memory_bytes: u64,
     /// The memory of the entries that a start may load.
     pub max_recovery_bytes: u64,
-    /// The slots of each shard's cache of small rows, at most.
+    /// The most slots in each shard's cache of small rows.
     pub cache_slots: usize,
     /// The memory that the node's hosts use.
     pub memory: Arc<MemoryUse>,
@@ -70,7 +70,7 @@ pub struct HostSettings {
     /// A shard expires nothing while the revision of its settings is below this one. A node that starts
     /// from a disk snapshot thus waits for the pause of retention to be committed.
     pub expiry_needs_revision: u64,
-    /// Bytes of an entry at most, unless one command alone is longer.
+    /// The most bytes in an entry, unless a single command is longer.
     pub entry_bytes: usize,
     /// The rows that one poll applies, apart from its last command. The other limits on work are multiples of it.
     pub step_rows: usize,
@@ -80,7 +80,7 @@ pub struct HostSettings {
     pub settings_repeat_ms: u64,
     /// A user's rate limit as a multiple of [`crate::cost::device_rate`].
     pub user_devices: u32,
-    /// Inboxes that one user may make in an hour.
+    /// The most inboxes that one user may create in an hour.
     pub new_inboxes_per_hour: u32,
     /// The fair-queueing quantum of one user, in the units of [`crate::cost`].
     pub turn_units: u32,
@@ -93,7 +93,7 @@ pub struct HostSettings {
 }
 
 impl HostSettings {
-    /// Defaults for a node.
+    /// Returns the default settings for a node.
     #[must_use]
     pub fn new(node: NodeId, seed: u64, map: Arc<ShardMap>) -> Self {
         Self {

@@ -16,7 +16,7 @@ pub struct Counters {
     pub duplicates: u64,
     /// Entries proposed.
     pub entries: u64,
-    /// Commands in them.
+    /// Commands in the proposed entries.
     pub commands: u64,
     /// Sessions attached.
     pub attached: u64,
@@ -30,13 +30,13 @@ pub struct Counters {
     pub outbox_resends: u64,
     /// Roster rows refused because the id belongs to another name.
     pub name_collisions: u64,
-    /// Outbox entries that a source had confirmed and this side has lost.
+    /// Outbox entries that their source holds as confirmed and that this shard has lost.
     pub outbox_lost: u64,
-    /// Events for inboxes without a number left.
+    /// Events for inboxes that have run out of sequence numbers.
     pub undeliverable: u64,
-    /// Reads that waited until another thread had read into memory what they need.
+    /// Reads that waited for a reader thread to load their data.
     pub cold_reads: u64,
-    /// Of those, the ones that found it cold again, and waited for the disk here.
+    /// Cold reads that missed the cache again, and blocked the shard thread on the disk.
     pub repeated_misses: u64,
     /// Membership changes proposed.
     pub membership_changes: u64,
@@ -56,7 +56,7 @@ pub struct Counters {
 
 impl Counters {
     /// Whether no step has exceeded its limit by more than a command, and no entry by more than one request and one
-    /// background command. A step must also have at most `ROW_BYTES` of values for each permitted row, as the tests' steps do.
+    /// background command. A step must also have at most `ROW_BYTES` of values per permitted row, as in the tests.
     #[must_use]
     pub const fn are_within_bounds(&self, settings: &HostSettings) -> bool {
         let step_rows = settings.step_rows + self.largest_command_rows;
@@ -69,13 +69,13 @@ impl Counters {
 /// The status of one shard's replica on this host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardStatus {
-    /// 0 is the system shard.
+    /// The shard. 0 is the system shard.
     pub shard: ShardId,
     /// The id of this replica.
     pub replica: ReplicaId,
-    /// It does not vote, as far as it has applied its log.
+    /// Whether the replica is a learner, as far as it has applied its log.
     pub learner: bool,
-    /// It leads and has its settings: requests are served.
+    /// Whether the replica leads and has its settings, so that it serves requests.
     pub serves: bool,
     /// The node of the leader, if it is known here.
     pub led_by: Option<NodeId>,
@@ -84,14 +84,14 @@ pub struct ShardStatus {
     pub leaderless_ms: Option<u64>,
     /// On the leader, the number of entries that each follower is not known to have.
     pub lags: Vec<(NodeId, u64)>,
-    /// Bytes of those entries, as far as the log still has them.
+    /// The bytes of the entries in `lags`, as far as the log still has them.
     pub lag_bytes: Vec<(NodeId, u64)>,
     /// The terms in which this replica was a candidate against others, including transfers. This
     /// counter and the next two restart at 0 when the replica installs a snapshot.
     pub elections: u64,
     /// The leadership transfers that this replica started.
     pub transfers: u64,
-    /// ReadIndex rounds that it asked for.
+    /// The ReadIndex rounds that this replica started.
     pub read_rounds: u64,
     /// Whether this replica has had all committed entries at some time since it started.
     pub caught_up: bool,
@@ -113,7 +113,7 @@ pub struct ShardStatus {
     pub sessions: usize,
     /// Outbox entries that are not confirmed.
     pub outbox_entries: u64,
-    /// For how long the oldest of them has waited, in ms.
+    /// For how long the oldest unconfirmed outbox entry has waited, in ms.
     pub outbox_age_ms: u64,
     /// For how long the slowest connected device has not taken its next event, in ms.
     pub inbox_lag_ms: u64,
@@ -123,13 +123,13 @@ pub struct ShardStatus {
     pub ids_ahead_ms: u64,
     /// The size of the replica's segments.
     pub segment_bytes: u64,
-    /// The cluster's generation as the shard knows it; 0 before it does.
+    /// The cluster's generation as the shard knows it, or 0 if it knows none yet.
     pub generation: u32,
     /// Whether the shard's settings pause retention.
     pub retention_paused: bool,
     /// The feature level that the shard has applied. A follower may report 0 instead.
     pub level: Level,
-    /// Why it stopped, if it did.
+    /// Why the replica has stopped, if it has.
     pub stopped: Option<String>,
     /// The snapshot that is being received. The host's caller receives it, and fills this in.
     pub transfer: Option<TransferStatus>,
@@ -140,11 +140,11 @@ pub struct ShardStatus {
 /// The progress of an incoming snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferStatus {
-    /// The node that sends it.
+    /// The node that sends the snapshot.
     pub from: NodeId,
     /// The size of the snapshot's segments.
     pub total_bytes: u64,
-    /// The part of them that is on this disk.
+    /// The bytes of those segments that are on this node's disk.
     pub received_bytes: u64,
     /// Why the transfer cannot proceed.
     pub error: Option<String>,

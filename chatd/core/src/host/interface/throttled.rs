@@ -25,7 +25,7 @@ pub struct Throttled {
     pub is_import: bool,
 }
 
-/// The conversations that have lately been the heaviest throttled one of a shard that this node leads.
+/// The conversations that recently had the most held rows at a shard that this node leads.
 #[derive(Debug, Default)]
 pub struct ThrottledConversations(Mutex<BTreeMap<Throttled, u64>>);
 
@@ -38,7 +38,7 @@ impl ThrottledConversations {
         }
     }
 
-    /// The recent ones.
+    /// Returns the conversations that were reported recently.
     #[must_use]
     pub fn recent(&self, now_ms: u64) -> Vec<Throttled> {
         let mut all = self.lock();

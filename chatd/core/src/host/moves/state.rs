@@ -11,7 +11,7 @@ pub(in crate::host) struct Moves {
     pub(super) next_report_ms: u64,
     /// The index of the empty entry that follows the last change.
     pub(super) barrier: Option<u64>,
-    /// The index that a member must have to count as caught up, and when it is raised next.
+    /// The log index that a member must have to count as caught up. The next field says when it is raised again.
     pub(super) caught_up_at: u64,
     pub(super) next_raise_ms: u64,
     /// The members whose nodes have asked for a rebuild.

@@ -25,7 +25,7 @@ pub(super) struct Situation<'a> {
 /// One step of a move.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A learner is added on this node.
+    /// Adds a learner on the node with this id.
     Add(u64),
     Change(MemberChange),
     /// The leader is to be removed, so the first of these voters that accepts takes over.
@@ -33,8 +33,8 @@ pub(super) enum Step {
 }
 
 impl Situation<'_> {
-    /// `None` if nothing is left to do, or nothing is safe now. `may_add` is the limit on concurrent
-    /// moves.
+    /// Returns the next step, or `None` if nothing is left to do or nothing is safe now. `may_add` checks the limit on
+    /// concurrent moves.
     pub(super) fn next_step(&self, may_add: impl FnOnce() -> bool) -> Option<Step> {
         self.remove_useless()
             .or_else(|| self.remove_surplus())
@@ -64,7 +64,7 @@ impl Situation<'_> {
         changes.find(|it| self.keeps_quorum(*it)).map(Step::Change)
     }
 
-    /// A lost voter only raises the quorum, and a cancelled learner only takes space.
+    /// Chooses to remove a lost voter, which only raises the quorum, or a cancelled learner, which only takes space.
     fn remove_useless(&self) -> Option<Step> {
         let is_lost = |it: &PlacedReplica| self.lost.contains(&it.replica);
         let voters = self.placement.voters.iter();

@@ -36,15 +36,15 @@ struct Step {
 pub(in crate::host) enum Applied {
     /// The entry was not applied: it waits for a flush, or the shard has stopped.
     Not,
-    /// It was not applied, because it needs a row from the disk.
+    /// The entry was not applied, because it needs a row from the disk.
     Uncached,
-    /// It holds no command.
+    /// The entry holds no command.
     Nothing,
-    /// These of its commands have run, and each had its effects.
+    /// Commands of the entry have run, and each had its effects.
     Ran {
         batch: Batch,
         effects: Vec<Effects>,
-        /// A flush was among them.
+        /// Whether a flush was among the commands.
         froze: bool,
         /// The shard has given up half of its keys.
         has_split: bool,
@@ -105,7 +105,7 @@ impl<S: ShardStore> ReplicaState<S> {
         }
         let changes_members = matches!(entry.content, Content::Members(_));
         let blocks = blocks || changes_runs(&batch) || changes_members;
-        // What follows the commands below must not come between them.
+        // A change of members or runs takes one step, so that its follow-up work cannot come between the commands.
         let mut commands = batch.items.iter().flatten().map(|it| &it.command);
         let max_rows = if changes_members || commands.any(Command::changes_runs) {
             usize::MAX
@@ -197,10 +197,10 @@ impl<S: ShardStore> ReplicaState<S> {
         }))
     }
 
-    /// Applies entries up to `committed` as one batch and discards their effects, so that a row which
-    /// several entries change is written once. Returns the last applied index. An entry that changes
-    /// runs, cannot be applied or starts this replica's term as leader is left to [`Self::apply`], as is the rest of a long one.
-    /// Returns `None`, and applies nothing, if an entry needs the disk and must not block.
+    /// Applies entries up to `committed` as one batch and discards their effects, so that a row which several entries
+    /// change is written once. Returns the last applied index. An entry that changes runs, cannot be applied or starts
+    /// this replica's term as leader is left to [`Self::apply`], as is the rest of a long one. Returns `None`, and
+    /// applies nothing, if an entry needs the disk and must not block.
     pub(super) fn follow(
         &mut self,
         shared: &mut Shared,
@@ -308,7 +308,7 @@ fn erases(batch: &Batch) -> bool {
     items.any(|item| matches!(item.command, Command::Erase(_)))
 }
 
-/// An Erase counts too, because it can ask for a flush and for rewrites.
+/// Whether a batch changes runs. An Erase counts too, because it can ask for a flush and for rewrites.
 pub(super) fn changes_runs(batch: &Batch) -> bool {
     let mut items = batch.items.iter().flatten();
     items.any(|item| item.command.changes_runs() || matches!(item.command, Command::Erase(_)))

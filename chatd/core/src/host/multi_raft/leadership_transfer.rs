@@ -12,7 +12,7 @@ use crate::{host::shared::Shared, store::ShardStore};
 
 /// A disk with pending writes counts as hung after this long without a completed write.
 const HANGS_MS: u64 = 3_000;
-/// A node that has refused writes for memory this long lets others lead. A burst ends sooner.
+/// A node that has refused writes for lack of memory this long lets others lead. A burst ends sooner.
 const FULL_MS: u64 = 1_000;
 /// The interval at which shards return to their preferred leaders.
 const GIVE_BACK_MS: u64 = 1_000;
@@ -22,7 +22,7 @@ const GIVE_BACK_PART: usize = 16;
 /// The state of a host's leadership transfers.
 #[derive(Debug, Default)]
 pub(in crate::host) struct LeadershipTransfer {
-    /// When the next shard is given back.
+    /// When shards are next returned to their preferred leaders.
     give_back_ms: u64,
     /// When a write last completed, or none was pending.
     written_ms: u64,
@@ -33,7 +33,7 @@ pub(in crate::host) struct LeadershipTransfer {
 }
 
 impl LeadershipTransfer {
-    /// The disk has written something.
+    /// Records that a write to the disk has completed.
     pub(in crate::host) const fn wrote(&mut self, now_ms: u64) {
         self.written_ms = now_ms;
     }

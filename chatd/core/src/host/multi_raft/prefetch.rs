@@ -18,7 +18,7 @@ use crate::{
 
 const MAX_ROUNDS: u32 = 16;
 const MAX_WAIT_MS: u64 = 1_000;
-/// With so many reads in flight, one more would wait for longer than the disk takes.
+/// With this many reads in flight, one more would wait longer than a direct read from the disk takes.
 const BUSY_READS: usize = 64;
 
 /// The rounds since a shard has last applied an entry.

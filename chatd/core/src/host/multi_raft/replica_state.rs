@@ -32,19 +32,19 @@ pub(crate) struct ReplicaState<S: ShardStore> {
     pub(in crate::host) applied: u64,
     /// The entry after `applied`, if some of its commands are applied.
     pub(in crate::host) unfinished: Option<Unfinished>,
-    /// As this shard's log has them.
+    /// The cluster's settings, as this shard has applied them from its log.
     pub(crate) settings: Option<Settings>,
     /// Proposed entries that have reserved WAL space and are not yet handed to the WAL.
     pub(in crate::host) unsent: Unsent,
     pub(in crate::host) flushes: Flushes,
     /// Rises whenever the runs or the merge plans change.
     pub(in crate::host) layout_version: u64,
-    /// They outlast a term, so that changing leaders still finish a purge round.
+    /// The findings outlast a term, so that changing leaders still finish a purge round.
     pub(in crate::host) findings: Findings,
     /// On shard 0, the applied index at which the topology was last read.
     pub(in crate::host) topology_read_at: Option<u64>,
     pub(in crate::host) stopped: Option<Stopped>,
-    /// It has stopped because its log lacks entries that it had acknowledged.
+    /// Whether the replica has stopped because its log lacks entries that it had acknowledged.
     pub(in crate::host) has_lost_log: bool,
     /// The next entry is a Split to this epoch, which waits until the local child has the flushed segments.
     pub(in crate::host) awaits_child: Option<u32>,
@@ -139,7 +139,7 @@ impl<S: ShardStore> ReplicaState<S> {
         self.flushes.is_blocked() || self.awaits_child.is_some()
     }
 
-    /// Whether it can serve as soon as it leads.
+    /// Whether the replica can serve as soon as it leads.
     pub(in crate::host) const fn is_ready(&self) -> bool {
         self.settings.is_some() && self.stopped.is_none()
     }
@@ -205,7 +205,7 @@ impl<S: ShardStore> ReplicaState<S> {
         }
     }
 
-    /// Why nothing is served here.
+    /// The refusal while the shard has stopped or is still starting.
     pub(in crate::host) fn unavailable(&self) -> Refusal {
         match &self.stopped {
             Some(stopped) => refusals::stopped(self.id, &stopped.reason),

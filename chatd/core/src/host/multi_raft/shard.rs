@@ -45,7 +45,7 @@ const FOLLOWS_WITHIN_BYTES: u64 = 256 * 1024;
 
 /// The most Raft messages that wait for the next pass.
 const MAX_INBOUND_MESSAGES: usize = 256;
-/// The slots that stay allocated for them after a burst.
+/// The slots that the queue of Raft messages keeps allocated after a burst.
 const KEPT_SLOTS: usize = 16;
 
 /// One shard on this host: its replica, and its leader state while it leads.
@@ -53,7 +53,7 @@ pub(in crate::host) struct Shard<S: ShardStore> {
     pub(in crate::host) state: ReplicaState<S>,
     /// Present once the first entry of this leader's term is applied, and with it all earlier entries.
     pub(in crate::host) leader: Option<Box<Leader>>,
-    /// Everything up to here is committed, and may be applied.
+    /// The log index up to which entries are committed and may be applied.
     committed: u64,
     /// On a follower, since when committed entries have waited, and the size of the log at that time.
     waits: Option<(u64, u64)>,
@@ -65,9 +65,9 @@ pub(in crate::host) struct Shard<S: ShardStore> {
     inbound: VecDeque<PeerMessage>,
     leaderless: Leaderless,
     prefetch: Prefetch,
-    /// The replay of its log waits until other shards have been flushed.
+    /// Whether the replay of the shard's log waits until other shards have been flushed.
     pub(in crate::host) awaits_turn: bool,
-    /// It has committed entries, and applies none until memory is free.
+    /// Whether the shard has committed entries and applies none until memory is free.
     pub(in crate::host) lacks_memory: bool,
 }
 
@@ -107,7 +107,7 @@ impl<S: ShardStore> Shard<S> {
         self.leader.is_some() && self.state.is_ready()
     }
 
-    /// Does what can be done now. True if more can be done in another pass.
+    /// Does all the work that can be done now. Returns true if another pass can do more.
     pub(in crate::host) fn advance(&mut self, shared: &mut Shared) -> bool {
         let more = match self.try_advance(shared) {
             Ok(more) => more && self.state.stopped.is_none(),
@@ -563,7 +563,7 @@ impl<S: ShardStore> Shard<S> {
         }
     }
 
-    /// A session begins, as soon as the shard serves.
+    /// Attaches a session, as soon as the shard serves.
     pub(in crate::host) fn attach(&mut self, shared: &mut Shared, attach: Attach) {
         let session = attach.session;
         if self.state.is_ready()
@@ -586,7 +586,7 @@ impl<S: ShardStore> Shard<S> {
         self.early.push_back(attach);
     }
 
-    /// A connection is lost.
+    /// Detaches a session whose connection is lost.
     fn detach(&mut self, shared: &mut Shared, session: SessionId) {
         self.early.retain(|attach| attach.session != session);
         match self.leading() {

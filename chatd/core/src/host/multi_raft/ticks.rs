@@ -18,7 +18,7 @@ pub(in crate::host) struct Ticks {
     due_ms: u64,
     /// The ticks since the last heartbeats, including those that were skipped.
     count: u64,
-    /// Shards that count every tick.
+    /// The shards that miss their leader, and therefore get every tick.
     electing: BTreeSet<ShardId>,
 }
 

@@ -52,7 +52,7 @@ impl Timers {
         Some(shard)
     }
 
-    /// When the first one is due.
+    /// The earliest deadline of any shard.
     pub(in crate::host) fn first_ms(&self) -> Option<u64> {
         self.order.first().map(|(due, _)| *due)
     }

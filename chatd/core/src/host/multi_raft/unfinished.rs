@@ -6,7 +6,7 @@ use crate::command::Batch;
 #[derive(Debug)]
 pub(in crate::host) struct Unfinished {
     pub(super) rest: Batch,
-    /// The rows that it has written so far.
+    /// The rows that the entry has written so far.
     pub(in crate::host) rows: usize,
 }
 

@@ -117,7 +117,7 @@ impl<S: ShardStore> Leading<'_, S> {
             && !self.is_sealed()
     }
 
-    /// Entries of another shard's outbox arrive.
+    /// Takes entries from another shard's outbox.
     pub(in crate::host) fn outbox_arrives(
         &mut self,
         shared: &Shared,

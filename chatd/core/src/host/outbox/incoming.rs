@@ -17,7 +17,7 @@ const KEPT_SOURCES: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Source {
-    /// 0 until the first entry.
+    /// The incarnation of the source's outbox, or 0 until its first entry.
     incarnation: u64,
     applied: u64,
     proposed: u64,
@@ -32,7 +32,7 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    /// Whether a source is known. If not, it [begins](Self::begin) where the state has it.
+    /// Whether a source is known. If not, it must [begin](Self::begin) from its stored row.
     pub(super) fn knows(&self, source: ShardId) -> bool {
         self.sources.contains_key(&source)
     }
@@ -47,8 +47,7 @@ impl Incoming {
         self.sources.insert(source, known);
     }
 
-    /// Entries of a source arrive: those that are next are proposed, as long as `propose`
-    /// takes them.
+    /// Takes entries from a source, and proposes those that are next in order, as long as `propose` accepts them.
     pub(super) fn arrive(
         &mut self,
         from: ShardId,
@@ -74,7 +73,7 @@ impl Incoming {
                 send_applied |= number <= source.applied;
                 continue;
             }
-            // Entries that the source has had confirmed and this shard has lost are skipped.
+            // Entries that this shard had confirmed to the source and has since lost are skipped.
             if number != source.proposed.max(deliver.confirmed) + 1 {
                 send_applied = true;
                 break;
@@ -94,7 +93,7 @@ impl Incoming {
         }
     }
 
-    /// An entry was applied, or refused because of a hole before it.
+    /// Records that an entry was applied, or was refused because of a gap before it.
     pub(super) fn applied(
         &mut self,
         source: ShardId,
@@ -143,7 +142,7 @@ impl Incoming {
         std::mem::take(&mut self.answers)
     }
 
-    /// The nodes of a tree are about half full.
+    /// Estimates the memory in use, assuming that B-tree nodes are about half full.
     pub(super) fn bytes(&self) -> usize {
         2 * self.sources.len() * size_of::<Source>()
     }

@@ -16,26 +16,26 @@ use crate::{
     store::{ReadRows, Unreadable},
 };
 
-/// Marks in one message or command.
+/// The most marks in one message or command.
 const MARKS_PER_MESSAGE: usize = 256;
-/// So many confirmations are proposed at once, without waiting for more.
+/// With this many confirmations, they are proposed without waiting for more.
 const FULL_CONFIRMS: usize = 2 * 1024;
-/// Pending rows that are sent again in one go.
+/// The most pending rows that are resent in one go.
 const REPEATED: usize = 1024;
 /// Delay before pending rows are sent again after a leader change. Many leaders change within a
 /// short time, and one scan then serves them all.
 const LEADER_CHANGE_DELAY_MS: u64 = 100;
 
-/// (target, user): one mark each, the newest.
+/// The newest mark for each (target, user).
 type Coalesced = BTreeMap<(u64, u64), RemoteMark>;
 
-/// The same, each with its destination.
+/// The newest mark for each (target, user), with its destination.
 type Unconfirmed = BTreeMap<(u64, u64), (ShardId, RemoteMark)>;
 
 /// The marks and confirmations that a leader has yet to send or propose.
 #[derive(Debug, Default)]
 pub(super) struct MarkRelay {
-    /// What leaves at the end of the pass.
+    /// The marks that are sent at the end of the pass, by destination.
     out: BTreeMap<ShardId, Coalesced>,
     confirms: Coalesced,
     confirm_due_ms: Option<u64>,
@@ -53,7 +53,7 @@ impl MarkRelay {
         self.repeat_due_ms = Some(now_ms);
     }
 
-    /// Marks changed; they are looked through again at `repeat_ms`.
+    /// Queues changed marks for sending. Unconfirmed ones are resent at `repeat_ms`, unless a resend is scheduled.
     pub(super) fn add(&mut self, repeat_ms: u64, pending: Vec<(ShardId, RemoteMark)>) {
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.extend(pending.iter().map(keyed));
@@ -66,7 +66,7 @@ impl MarkRelay {
         self.repeat_due_ms.get_or_insert(repeat_ms);
     }
 
-    /// These shards have new leaders, which may have missed marks. Returns whether any may be for them.
+    /// Schedules a resend to the new leaders of `shards`. Returns whether any pending mark may be for them.
     pub(super) fn leaders_changed(&mut self, now_ms: u64, shards: &BTreeSet<ShardId>) -> bool {
         let is_affected = |all: &Unconfirmed| all.values().any(|it| shards.contains(&it.0));
         if !self.unconfirmed.as_ref().is_none_or(is_affected) {
@@ -77,7 +77,7 @@ impl MarkRelay {
         self.repeat_due_ms.is_some()
     }
 
-    /// Messages that leave now.
+    /// Takes the marks to send now, split into messages.
     pub(super) fn take_out(&mut self) -> impl Iterator<Item = (ShardId, Vec<RemoteMark>)> {
         let out = std::mem::take(&mut self.out).into_iter();
         out.flat_map(|(destination, marks)| {
@@ -86,7 +86,7 @@ impl MarkRelay {
         })
     }
 
-    /// A destination has marks of ours: that is proposed at `due_ms` at the latest.
+    /// Records that a destination has applied these marks. The confirmation is proposed at `due_ms` at the latest.
     pub(super) fn confirmed(&mut self, due_ms: u64, marks: Vec<RemoteMark>) {
         let marks = marks.into_iter();
         self.confirms
@@ -165,7 +165,7 @@ impl MarkRelay {
         }
     }
 
-    /// The nodes of a tree are about half full.
+    /// Estimates the memory in use, assuming that B-tree nodes are about half full.
     pub(super) fn bytes(&self) -> usize {
         2 * self.unconfirmed.as_ref().map_or(0, BTreeMap::len)
             * size_of::<((u64, u64), (ShardId, RemoteMark))>()
@@ -183,7 +183,7 @@ fn keyed(pending: &(ShardId, RemoteMark)) -> ((u64, u64), (ShardId, RemoteMark))
     ((pending.1.target, pending.1.user), pending.clone())
 }
 
-/// Cuts marks into messages or commands.
+/// Splits marks into messages or commands.
 pub(super) fn in_messages(
     marks: impl Iterator<Item = RemoteMark>,
 ) -> impl Iterator<Item = Vec<RemoteMark>> {
@@ -222,7 +222,7 @@ mod tests {
         assert_eq!(proposed.len(), 1);
     }
 
-    /// A store with so many marks that wait for shard 2.
+    /// A store with a pending mark for shard 2 from each of `users`.
     fn store_with(users: std::ops::Range<u64>) -> MemoryStore {
         let mut store = MemoryStore::new(ReplicaId(1));
         let row = Row {

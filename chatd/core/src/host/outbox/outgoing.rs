@@ -26,44 +26,44 @@ use crate::{
 
 /// The most unconfirmed entries in flight to one destination.
 pub(in crate::host) const WINDOW: u64 = 1024;
-/// Entries in one message at most.
+/// The most entries in one message.
 pub(super) const ITEMS_PER_MESSAGE: usize = 256;
-/// Bytes of bodies in one message, unless one alone is longer.
+/// The most bytes of bodies in one message, unless a single body is longer.
 pub(super) const BYTES_PER_MESSAGE: usize = 1024 * 1024;
 /// The number of confirmed entries after which the confirmation is queued at once. It may still linger
 /// there.
 const CONFIRM_ENTRIES: u64 = 256;
 /// The shortest interval between two restarts of a stream whose destination reports a gap.
 const REWIND_MS: u64 = 100;
-/// After a resend, the timer waits 1 ms longer for each so many bytes, up to the time below for the first, second and
-/// each further resend without progress. A destination that is only slow would otherwise spend its time and memory on
-/// duplicates, but one that has refused the entries for a moment should get them again soon.
+/// After a resend, the timer waits 1 ms longer for each multiple of this size, up to the time below for the first,
+/// second and each further resend without progress. A destination that is only slow would otherwise spend its time and
+/// memory on duplicates, but one that has refused the entries for a moment should get them again soon.
 const RESENT_BYTES_PER_MS: usize = 32;
 const MAX_BACKOFF_MS: [usize; 3] = [0, 1_000, 3_000];
-/// Times of entries are kept this coarse.
+/// The granularity at which the times of entries are sampled.
 const SAMPLE_MS: u64 = 100;
-/// Samples kept at most; then the age of the oldest entry is a lower bound.
+/// The most samples that are kept. Beyond it, the age of the oldest entry is a lower bound.
 const MAX_SAMPLES: usize = 1024;
 
 #[derive(Debug, Default)]
 struct Stream {
-    /// The newest entry.
+    /// The number of the newest entry.
     last: u64,
-    /// The newest one that left.
+    /// The number of the newest entry that was sent.
     sent: u64,
-    /// Everything up to here is applied there.
+    /// The number up to which the destination has applied all entries.
     confirmed: u64,
-    /// As far as that was proposed as a command.
+    /// The number up to which the confirmation has been proposed as a command.
     confirm_proposed: u64,
     incarnation: u64,
     confirm_due_ms: Option<u64>,
-    /// When something left or was confirmed last.
+    /// When an entry was last sent or confirmed.
     progress_ms: u64,
     rewound_ms: u64,
     /// Set while the stream waits for a handshake. Only the handshake is sent meanwhile.
     handshake: bool,
     asked: bool,
-    /// The resend timer has fired, and the entries have yet to leave.
+    /// The resend timer has fired, and the entries have yet to be sent.
     is_overdue: bool,
     /// The resends since the last confirmation, as an index of [`MAX_BACKOFF_MS`].
     resends: usize,
@@ -82,12 +82,12 @@ impl Stream {
         self.sent - self.confirmed < WINDOW
     }
 
-    /// Whether entries may leave that are to be read first.
+    /// Whether there are entries that may be sent now and must first be read from the store.
     fn is_behind(&self) -> bool {
         !self.handshake && self.sent < self.last && self.window_is_open()
     }
 
-    /// All that is not confirmed leaves again.
+    /// Makes the stream send all unconfirmed entries again.
     fn rewind(&mut self) {
         self.sent = self.confirmed;
         self.batch.clear();
@@ -177,7 +177,7 @@ impl Outgoing {
         Ok(outgoing)
     }
 
-    /// An entry was written.
+    /// Adds a newly written entry to the stream of its destination.
     pub(super) fn add(
         &mut self,
         now_ms: u64,
@@ -199,7 +199,7 @@ impl Outgoing {
                 ..Stream::default()
             });
         if number == 0 {
-            // The outbox is new, and its destination must be asked first.
+            // The outbox is new, so it needs a handshake with its destination first.
             stream.handshake = true;
             self.active.insert(entry.destination);
             return;
@@ -339,8 +339,8 @@ impl Outgoing {
         !self.active.is_empty()
     }
 
-    /// Progress is proposed when it is time, and streams without any begin again. Returns the
-    /// number of streams whose resend timer fired.
+    /// Proposes the confirmations that are due, and restarts the streams without progress. Returns the number of
+    /// streams whose resend timer fired.
     pub(super) fn on_time(
         &mut self,
         now_ms: u64,
@@ -407,13 +407,13 @@ impl Outgoing {
         }
     }
 
-    /// The nodes of a tree are about half full.
+    /// Estimates the memory in use, assuming that B-tree nodes are about half full.
     pub(super) fn bytes(&self) -> usize {
         let bytes = |it: &Stream| 2 * size_of::<Stream>() + it.undelivered.bytes();
         self.streams.values().map(bytes).sum()
     }
 
-    /// Entries that are not confirmed, and since when the oldest waits.
+    /// The number of unconfirmed entries, and since when the oldest has waited.
     pub(super) fn depth(&self) -> (u64, Option<u64>) {
         let entries = self
             .streams
@@ -433,7 +433,7 @@ impl Outgoing {
     }
 }
 
-/// Cuts entries into messages.
+/// Splits entries into messages.
 fn messages(items: Vec<OutboxItem>) -> Vec<Vec<OutboxItem>> {
     let mut messages = vec![Vec::new()];
     let mut bytes = 0;
@@ -514,7 +514,7 @@ mod tests {
         assert_eq!(items(ITEMS_PER_MESSAGE, 10), [ITEMS_PER_MESSAGE]);
         assert_eq!(items(ITEMS_PER_MESSAGE + 1, 10), [ITEMS_PER_MESSAGE, 1]);
         assert_eq!(items(4, BYTES_PER_MESSAGE / 2), [2, 2]);
-        // One alone may be longer.
+        // A single entry may exceed the limit.
         assert_eq!(items(2, BYTES_PER_MESSAGE + 1), [1, 1]);
     }
 }

@@ -35,19 +35,18 @@ use crate::{
 pub(in crate::host) const MAX_LINGER_MS: u64 = 120;
 /// Lingering also ends when the bodies reach this size.
 const MAX_PIGGYBACKED_BYTES: usize = 32 * 1024;
-/// Entries proposed and not applied at most. While the disk is slow the next entries
-/// grow instead.
+/// The most entries that are proposed and not applied. While the disk is slow, the next entries grow instead.
 const MAX_ENTRIES_IN_FLIGHT: usize = 8;
 /// A shard whose oldest entry in flight is this old refuses requests, which would only wait and hold
 /// memory.
 pub(in crate::host) const MAX_AGE_MS: u64 = 3_000;
 
-/// The window grows by an entry for each so many ms that a commit takes, or slow disks and links would limit the
-/// throughput.
+/// The window grows by one entry for each multiple of this time that a commit takes. Otherwise slow disks and links
+/// would limit the throughput.
 const COMMIT_MS_PER_ENTRY: usize = 16;
 /// After this time without an entry, a slow commit is not the result of the shard's own load.
 const IDLE_MS: u64 = 250;
-/// A shard that is never idle for so long takes a sample at this interval, or it would not notice a slower disk.
+/// A shard that is never idle samples its commit time at this interval, or it would not notice a slower disk.
 const SAMPLE_MS: u64 = 1_000;
 
 /// An entry in flight.
@@ -123,7 +122,7 @@ impl Proposals {
         );
     }
 
-    /// Adds a command that nobody waits for. False if the queue is full.
+    /// Adds a command that nobody waits for. Returns false if the queue is full.
     pub(in crate::host) fn push_own(&mut self, command: impl Into<Command>, body: Bytes) -> bool {
         self.push(command, body, Waiter::Nobody).is_ok()
     }
@@ -189,7 +188,7 @@ impl Proposals {
         may_wait && self.lingers_until_ms.is_some_and(|until| now_ms < until)
     }
 
-    /// Whether something waits that can be proposed at once.
+    /// Whether a queued command can be proposed at once.
     pub(in crate::host) fn has_more(&self, now_ms: u64) -> bool {
         self.queued() > 0 && self.can_propose() && !self.is_short() && !self.lingers(now_ms)
     }
@@ -344,8 +343,8 @@ impl Proposals {
         waiters
     }
 
-    /// The waiters of the commands that are applied now, which are all but those `left` of the entry with this log
-    /// index and term. Those of entries that will never be applied are put into `lost`.
+    /// Takes the waiters of the commands that are applied now, which are all but those `left` of the entry with this
+    /// log index and term. The waiters of entries that will never be applied are put into `lost`.
     pub(in crate::host) fn take(
         &mut self,
         now_ms: u64,

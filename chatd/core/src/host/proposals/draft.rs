@@ -32,7 +32,7 @@ pub(super) struct Draft<'a, S> {
 }
 
 impl<'a, S: ShardStore> Draft<'a, S> {
-    /// `joins` are those of the entries in flight.
+    /// Starts an empty entry. `joins` are the joins in the entries in flight.
     pub(super) fn new(
         batch: BatchBuilder,
         store: &'a S,
@@ -142,7 +142,7 @@ impl<'a, S: ShardStore> Draft<'a, S> {
         }
     }
 
-    /// Takes the first command of a queue, with which the entry has `rows`.
+    /// Moves the first command of a queue into the entry. `rows` is the entry's estimate including that command.
     fn take(&mut self, queue: &mut Queue, rows: usize) {
         let queued = queue.pop().expect("it was looked at");
         if !queued.is_asked() {

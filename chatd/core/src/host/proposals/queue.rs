@@ -14,7 +14,7 @@ use crate::{
 /// The most commands in one queue. Beyond it, requests get OVERLOADED, and outbox entries and marks are
 /// dropped because their source resends them.
 pub(in crate::host) const MAX_QUEUED: usize = 8 * 1024;
-/// The most bytes of bodies in one queue. Exceeding it has the same result.
+/// The most bytes of bodies in one queue. Exceeding it has the same result as exceeding `MAX_QUEUED`.
 pub(in crate::host) const MAX_QUEUED_BYTES: usize = 16 * 1024 * 1024;
 
 /// Lingering ends when this many commands wait.
@@ -27,7 +27,7 @@ const KEPT_SLOTS: usize = 32;
 #[derive(Debug)]
 pub(in crate::host) struct WaitingAttach {
     pub(in crate::host) attach: Box<Attach>,
-    /// What the device had acknowledged before: a resume is an ACK too.
+    /// The device's cursor before it attached. A resume also counts as an ACK.
     pub(in crate::host) cursor: u64,
 }
 
@@ -106,7 +106,7 @@ pub(in crate::host) struct Queue {
 }
 
 impl Queue {
-    /// Adds one.
+    /// Appends a command.
     ///
     /// # Errors
     /// Gives the waiter back if the queue is full.
@@ -131,7 +131,7 @@ impl Queue {
         Some(queued)
     }
 
-    /// It was not proposed after all.
+    /// Returns a command that was not proposed after all to the front of the queue.
     pub(super) fn put_back(&mut self, queued: Queued) {
         self.bytes += queued.body.len();
         self.urgent += usize::from(!queued.lingers());

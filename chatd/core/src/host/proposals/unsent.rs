@@ -9,7 +9,7 @@ use crate::{host::storage::wal_space::WalSpace, store::LogEntry};
 struct Counted {
     position: u64,
     term: u64,
-    /// The worst size of the entry, as it was taken.
+    /// The worst-case size of the entry, which is the space that was taken for it.
     bytes: u64,
 }
 
@@ -114,7 +114,7 @@ mod tests {
         };
         assert_eq!(wal_space.give_back(), returned);
         assert_eq!(unsent.bytes(), 0);
-        // It leads again.
+        // The replica leads again.
         unsent.proposed(8, 4, 7);
         unsent.sent(&[entry(8, 4)], &mut wal_space);
         assert_eq!(wal_space.give_back(), Returned::default());

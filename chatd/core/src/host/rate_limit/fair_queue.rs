@@ -24,7 +24,7 @@ use crate::request::{Class, Description, Request, ToShard};
 
 /// The most bytes that are queued, counting the bodies and [`REQUEST_BYTES`] for each request.
 pub(in crate::host) const MAX_WAITING_BYTES: usize = 16 * 1024 * 1024;
-/// What a request counts besides its body.
+/// The bytes that a request counts besides its body.
 pub(in crate::host) const REQUEST_BYTES: usize = 2 * 1024;
 const COUNTERS: usize = 256;
 
@@ -33,16 +33,16 @@ const COUNTERS: usize = 256;
 pub(in crate::host) struct FairQueue {
     turn_units: u32,
     pass_units: u32,
-    /// Units since the last poll, by user.
+    /// The units used since the last poll, by user.
     spent: [u32; COUNTERS],
-    /// Units since the last poll.
+    /// The units that all users together have used since the last poll.
     pass: u32,
     waiting: BTreeMap<UserId, Queue>,
     /// The users with queued requests, in round-robin order.
     order: VecDeque<UserId>,
-    /// The units that the first of them has used of its quantum.
+    /// The units that the first user in `order` has used of its quantum.
     turn: u32,
-    /// The same users, ordered by their queued bytes.
+    /// The users with queued requests, ordered by their queued bytes.
     heaviest: BTreeSet<(usize, UserId)>,
     bytes: usize,
     /// The longest wait of a served request since the value was last taken.
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
     use crate::fixtures::simulated::{nth, requests::short_read};
 
-    /// 50 and some units each.
+    /// A read request that costs a little over 50 units.
     fn page(user: u64, req: u32) -> ToShard {
         let session = nth(user);
         let request = short_read(session, req, UserId(user));
@@ -289,7 +289,7 @@ mod tests {
         }
     }
 
-    /// So many pages to a turn, and as many passes as one likes.
+    /// A queue whose quantum is `pages` pages, and whose passes have no limit.
     fn fair_queue(pages: u32) -> FairQueue {
         FairQueue::new(pages * page(1, 0).request.describe().units, u32::MAX)
     }

@@ -24,9 +24,9 @@ use crate::{
     message::{Allowance, Now, Wait},
 };
 
-/// Devices of a user whose buckets are kept.
+/// The most devices of one user whose buckets are kept.
 const MAX_DEVICES: usize = 32;
-/// Accounts of a shard beyond one for each user with a session.
+/// The most accounts that a shard keeps beyond one for each user with a session.
 pub(in crate::host) const MAX_LEFT: usize = 16 * 1024;
 /// The catch-up rate, in units of [`cost::caught_up`]: about 20 MB/s, with a burst of 100 MB.
 const CATCH_UP: Rate = Rate::per_second(20_000, 100_000);
@@ -39,7 +39,7 @@ const SWEPT: usize = 4;
 #[derive(Debug, Default)]
 pub(in crate::host) struct UserRateLimiter {
     users: BTreeMap<UserId, Account>,
-    /// The same users, in the order of the sweep.
+    /// The users with an account, in the order of the sweep.
     queue: VecDeque<UserId>,
     /// The number of sessions of each connected user.
     sessions: BTreeMap<UserId, u32>,
@@ -52,7 +52,7 @@ struct Account {
     pages: Bucket,
     hellos: Bucket,
     devices: SmallVec<[(DeviceId, Bucket); 1]>,
-    /// Its sessions were told to wait for the user's bucket.
+    /// Whether the user's sessions were told to wait for the user's bucket.
     told_to_wait: bool,
 }
 
@@ -241,7 +241,7 @@ impl UserRateLimiter {
         user.into_iter().chain(new_inboxes)
     }
 
-    /// A session of a user has ended.
+    /// Records that a session of a user has ended.
     pub(in crate::host) fn left(&mut self, user: UserId) {
         match self.sessions.get_mut(&user) {
             Some(sessions @ 2..) => *sessions -= 1,
@@ -284,7 +284,7 @@ mod tests {
             |device, left| rate_limiter.begin(&settings, now, user, DeviceId(device), Some(left));
         let debt = -i64::try_from(user_rate(&settings).burst).unwrap();
         assert_eq!(goes_on(1, 5).device_units, 5);
-        // It is known by now, and its old leader may have known more.
+        // The device's bucket exists by now, and a higher report does not refill it.
         assert_eq!(goes_on(1, 7).device_units, 5);
         let allowance = goes_on(2, debt);
         assert_eq!(allowance.device_units, debt);

@@ -17,7 +17,7 @@ use crate::{
 /// The most sessions that wait for a shard to start serving, or for a read slot. One more is closed as
 /// UNAVAILABLE or OVERLOADED.
 pub(in crate::host) const MAX_WAITING: usize = 4096;
-/// Reads of a host that are being warmed, at most.
+/// The most cold reads that a host has in flight.
 pub const MAX_WARMING: usize = 256;
 /// The most scans of a host, and of one user there. They take slots of [`MAX_WARMING`].
 const MAX_SCANS: usize = 64;
@@ -71,14 +71,14 @@ pub(in crate::host) struct ColdReads {
     warming: BTreeMap<u64, Option<Warming>>,
     /// The tickets that are scans, with their users.
     scans: BTreeMap<u64, UserId>,
-    /// Pages and attachments: at most one a session that is attached or waits to be.
+    /// The pages and attachments that wait for a slot. Each attached or attaching session has at most one.
     queue: VecDeque<(ShardId, Purpose)>,
     /// The number of attaching sessions in the queue, at most [`MAX_WAITING`].
     waiting_attaches: usize,
 }
 
 impl ColdReads {
-    /// How many more may be warmed now.
+    /// The number of further cold reads that may start now.
     pub(in crate::host) fn free_slots(&self) -> usize {
         MAX_WARMING.saturating_sub(self.warming.len())
     }
@@ -162,13 +162,13 @@ impl ColdReads {
         self.free_slots() > 0 && !self.queue.is_empty()
     }
 
-    /// The session is gone from a shard, and with it what it waited for.
+    /// Cancels the pending reads of a session that has left a shard.
     pub(in crate::host) fn forget(&mut self, shard: ShardId, session: SessionId) {
         self.take(|waiting| waiting.shard == shard && waiting.purpose.session() == session);
         self.take_waiting(|id, waiting| id == shard && waiting.session() == session);
     }
 
-    /// The sessions of a node are gone from a shard.
+    /// Cancels the pending reads of a node's sessions at a shard.
     pub(in crate::host) fn forget_node(&mut self, shard: ShardId, node: NodeId) {
         self.take(|waiting| waiting.shard == shard && waiting.purpose.session().node == node);
         self.take_waiting(|id, waiting| id == shard && waiting.session().node == node);
@@ -189,7 +189,7 @@ impl ColdReads {
         })
     }
 
-    /// Subscriptions of a session that wait.
+    /// Takes the pending reads of a session's presence subscriptions.
     pub(super) fn take_subscriptions(
         &mut self,
         shard: ShardId,
@@ -202,7 +202,7 @@ impl ColdReads {
         })
     }
 
-    /// Sessions of a device that wait to begin: a newer one takes their place.
+    /// Takes the foreground sessions of a device that wait to attach, because a newer one replaces them.
     pub(super) fn take_attaches(
         &mut self,
         shard: ShardId,

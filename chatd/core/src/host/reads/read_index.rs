@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 
 use crate::{plant::is_planted, request::Request};
 
-/// Reads of a shard that wait at most; one more is OVERLOADED.
+/// The most reads that wait at a shard. One more is refused as OVERLOADED.
 pub(in crate::host) const MAX_WAITING: usize = 4096;
 /// The most rounds in flight. Reads that arrive meanwhile join the next round.
 const MAX_ROUNDS: usize = 2;
-/// A round without an answer is asked again: its messages may be lost.
+/// A round without an answer is retried after this time, because its messages may be lost.
 const RETRY_MS: u64 = 200;
 
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl ReadIndex {
         Some(self.last_round)
     }
 
-    /// When a round is asked again.
+    /// When an unanswered round is retried.
     pub(in crate::host) fn due_ms(&self) -> Option<u64> {
         let open = self.rounds.iter().filter(|round| round.position.is_none());
         open.map(|round| round.asked_ms + RETRY_MS).min()
@@ -80,7 +80,7 @@ impl ReadIndex {
         }
     }
 
-    /// What may be read now.
+    /// Takes the reads whose round is confirmed and whose log index is applied.
     pub(in crate::host) fn take(&mut self, applied: u64) -> Vec<Request> {
         let mut reads = Vec::new();
         let is_ready = |round: &Round| round.position.is_some_and(|position| position <= applied);
@@ -118,7 +118,7 @@ mod tests {
         read_index.push(read(3)).unwrap();
         assert_eq!(read_index.ask(0), None, "two rounds are on their way");
         assert_eq!(read_index.take(9), []);
-        // The second one says it for the first, too.
+        // Confirming the second round also confirms the first.
         read_index.confirm(2, 7);
         assert_eq!(read_index.take(6), []);
         assert_eq!(read_index.take(7), [read(1), read(2)]);

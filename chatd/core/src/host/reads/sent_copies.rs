@@ -26,25 +26,25 @@ struct Held {
 /// The sent copies that are queued but not applied, and the reads that wait for them.
 #[derive(Debug, Default)]
 pub(in crate::host) struct SentCopies {
-    /// In the order of the log. Bounded by the leader's queue and its entries in flight.
+    /// The sender of each queued copy, in log order. The leader's queue and its entries in flight bound it.
     senders: VecDeque<UserId>,
     applied: u64,
     held: VecDeque<Held>,
 }
 
 impl SentCopies {
-    /// One was queued.
+    /// Records that a sent copy was queued.
     pub(super) fn arrived(&mut self, sender: UserId) {
         self.senders.push_back(sender);
     }
 
-    /// The oldest one was applied, whatever came of it.
+    /// Records that the oldest queued sent copy was applied, whatever its result.
     pub(super) fn applied(&mut self) {
         self.senders.pop_front();
         self.applied += 1;
     }
 
-    /// Keeps a read that has to wait, and gives any other back.
+    /// Holds a read that has to wait, and returns any other read.
     pub(in crate::host) fn hold(&mut self, until_ms: u64, read: Request) -> Option<Request> {
         if let Request::Read { user, .. }
         | Request::ReadPart {
@@ -65,7 +65,7 @@ impl SentCopies {
         Some(read)
     }
 
-    /// The next read that waits no more.
+    /// Takes the oldest held read, if its wait is over.
     pub(super) fn release(&mut self, now_ms: u64) -> Option<Request> {
         let is_free = |held: &mut Held| held.behind <= self.applied || held.until_ms <= now_ms;
         Some(self.held.pop_front_if(is_free)?.read)

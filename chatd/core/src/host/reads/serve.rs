@@ -29,7 +29,7 @@ use crate::{
 };
 
 impl<S: ShardStore> Leading<'_, S> {
-    /// The page that a session waits for.
+    /// Reads the page that a session waits for.
     pub(in crate::host) fn page(
         &mut self,
         shared: &mut Shared,
@@ -141,7 +141,7 @@ impl<S: ShardStore> Leading<'_, S> {
         self.look_up(shared, lookup, Purpose::Attach(Box::new(attach)));
     }
 
-    /// A session wants to know of these users.
+    /// Starts the read for a session's presence subscription to these users.
     pub(in crate::host) fn subscribe(
         &mut self,
         shared: &mut Shared,
@@ -166,7 +166,7 @@ impl<S: ShardStore> Leading<'_, S> {
         self.look_up(shared, lookup, Purpose::Subscribe(origin));
     }
 
-    /// Reads what is in memory; what is not is read into it first.
+    /// Runs a lookup at once if its data is cached, and otherwise has a reader thread load the data first.
     pub(in crate::host) fn look_up(
         &mut self,
         shared: &mut Shared,
@@ -220,7 +220,7 @@ impl<S: ShardStore> Leading<'_, S> {
         self.look_up(shared, waiting.lookup, waiting.purpose);
     }
 
-    /// `None`: it would have to wait for the disk.
+    /// Runs a lookup on cached data. Returns `None` if it would have to wait for the disk.
     fn find(&self, lookup: &Lookup) -> Option<Result<LookedUp, Unreadable>> {
         let cached = self.state.replica.store().cached();
         let found = lookup.run(&cached);

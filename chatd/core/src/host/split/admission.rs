@@ -11,7 +11,7 @@ use crate::{
     topology::split::Stage,
 };
 
-/// A throttled shard takes no writes while an outbox entry is this old, or while it has so many.
+/// A throttled shard takes no writes while an outbox entry is this old, or while it has `MAX_BACKLOG_ENTRIES`.
 const MAX_BACKLOG_MS: u32 = 250;
 const MAX_BACKLOG_ENTRIES: u64 = 1_024;
 
@@ -57,7 +57,7 @@ impl<S: ShardStore> Leading<'_, S> {
         {
             return None;
         }
-        // The state machine cannot give the first answer, because the job's end may be ahead in the log.
+        // CONFLICT cannot be left to the state machine, because the job's end may be ahead in the log.
         Some(match jobs.running() {
             Some(_) => Refusal::new(
                 Code::Conflict,

@@ -21,14 +21,14 @@ use crate::{
 
 /// A pause that lasts this long is aborted.
 pub(super) const MAX_PAUSE_MS: u64 = 3_000;
-/// A split gives up after this many aborted pauses in a row, which are this far apart.
+/// A split gives up after this many aborted pauses in a row. The pauses are `RETRY_MS` apart.
 const MAX_ABORTS: usize = 3;
 const RETRY_MS: u64 = 10_000;
-/// It also gives up if the cluster is unhealthy or behind for this long. Backups and moves do not count.
+/// A split gives up if the cluster is unhealthy or behind for this long. Backups and moves do not count.
 const MAX_WAIT_MS: u64 = 10 * 60_000;
-/// An older report says nothing about the health of its sender.
+/// A report that is older than this says nothing about the health of its sender.
 const REPORT_AGE_MS: u64 = 2_000;
-/// Every node stores each change of the progress, so they are this far apart.
+/// The shortest interval between changes of the progress, because every node stores each change.
 const PROGRESS_INTERVAL_MS: u64 = 2_000;
 
 /// The soft state of shard 0's leader during a split.
@@ -37,7 +37,7 @@ pub(in crate::host) struct Coordinator {
     order: SplitOrder,
     /// The shards that are to be sent the order.
     outdated: BTreeSet<ShardId>,
-    /// The attempt that this leader found. Its predecessor may have given orders in it.
+    /// The attempt that was under way when this leader took over. Its predecessor may have given orders in it.
     inherited: Option<u64>,
     /// The last report of each shard, and the attempt for which each replica was ready, with their times.
     shards: BTreeMap<ShardId, (SplitReport, u64)>,
@@ -56,7 +56,7 @@ pub(in crate::host) struct Coordinator {
     next_progress_ms: u64,
 }
 
-/// How many of those that a stage needs have finished, and what the first of the others lacks.
+/// How many of the shards or replicas that a stage needs have finished, and what the first unfinished one lacks.
 #[derive(Default)]
 struct Tally {
     done: u32,
@@ -381,7 +381,7 @@ impl Coordinator {
         tally
     }
 
-    /// Counts the voters that have finished the stage. Before a doubling, each also needs an empty replica of its child.
+    /// Counts the voters that have finished the stage. Before a doubling, each also needs an empty child replica.
     fn count_replicas(&self, now_ms: u64, topology: &Topology) -> Tally {
         let (count, mut tally) = (topology.map().count(), Tally::default());
         let is_trimming = topology.split_stage() == Stage::Trimming;

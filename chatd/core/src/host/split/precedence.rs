@@ -1,5 +1,5 @@
-//! Decides when a split goes before writes and backups, which could otherwise delay it without end. Both give
-//! way only for a bounded time, because the split may be waiting for something else.
+//! Decides when a split goes before writes and backups, which could otherwise delay it without end. Both yield only for
+//! a bounded time, because the split may be waiting for something else.
 
 use crate::topology::split::Stage;
 
@@ -7,10 +7,10 @@ use crate::topology::split::Stage;
 const THROTTLE_AFTER_MS: u64 = 5_000;
 /// One doubling throttles the writes for at most this long in all.
 const MAX_THROTTLE_MS: u64 = 60_000;
-/// The coordinator repeats its request at this interval, and a leader follows each one for the time below.
+/// How often the coordinator repeats its throttle request. A leader follows each one for `THROTTLE_LEASE_MS`.
 const THROTTLE_INTERVAL_MS: u64 = 500;
 pub(super) const THROTTLE_LEASE_MS: u64 = 2_000;
-/// The time after a backup job in which the next one waits for a doubling, and for the plans of trimming.
+/// How long after a backup job the next one waits for a doubling. The next constant is the wait for trimming's plans.
 const PREPARING_GAP_MS: u64 = 90_000;
 const TRIMMING_GAP_MS: u64 = 5_000;
 
@@ -46,12 +46,12 @@ impl Precedence {
         self.throttle_from_ms = None;
     }
 
-    /// A doubling has happened, or the split has ended.
+    /// Resets the throttle budget, after a doubling or at the end of the split.
     pub(super) const fn renew_budget(&mut self) {
         self.throttled_ms = 0;
     }
 
-    /// All replicas are ready, so only the load delays the pause. An aborted pause has shown that already.
+    /// Records that all replicas are ready, so only load delays the pause. An aborted pause has already shown that.
     pub(super) fn waits_for_shards(&mut self, now_ms: u64, has_aborted: bool) {
         let delay_ms = if has_aborted { 0 } else { THROTTLE_AFTER_MS };
         let from_ms = *self.throttle_from_ms.get_or_insert(now_ms + delay_ms);

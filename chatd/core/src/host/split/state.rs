@@ -13,9 +13,9 @@ pub(in crate::host) struct SplitState {
     pub(super) order: SplitOrder,
     pub(super) ordered_at: u64,
     pub(super) reported: Option<SplitReport>,
-    /// Until then, the shard takes no writes behind a backlog.
+    /// Until this time, the shard takes no writes while it has a backlog.
     pub(super) throttled_until_ms: u64,
-    /// A pause ends by itself unless the shard is sealed.
+    /// When the pause of writes ends by itself, unless the shard is sealed.
     pub(in crate::host) paused_until_ms: u64,
     /// The log index of the last proposal that seals or unseals the shard.
     pub(in crate::host) seal_at: u64,

@@ -18,13 +18,13 @@ use crate::{
 
 /// How soon a check is repeated that had to wait, or whose proposal Raft or the WAL refused.
 const RETRY_MS: u64 = 100;
-/// A layout takes a block of every segment, and after a failover hundreds of new leaders need theirs.
+/// The most layouts read in one poll. Each takes a block of every segment, and a failover needs hundreds of them.
 const LAYOUTS_PER_POLL: usize = 32;
-/// The most that the entry of a plan takes.
+/// The most bytes in the entry of a plan.
 const PLAN_BYTES: usize = 2_048;
 
 impl<S: ShardStore> ReplicaState<S> {
-    /// A Merge or an Expire was applied.
+    /// Updates the leader's state after a Merge or an Expire was applied.
     pub(in crate::host) fn compaction_applied(
         &mut self,
         shared: &mut Shared,
@@ -42,7 +42,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Shard 0 answers a shard's size with its share.
+    /// On shard 0, answers a shard's size report with its share of the retention size.
     pub(in crate::host) fn size_reported(
         &mut self,
         shared: &mut Shared,
@@ -86,7 +86,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let has_share = limit_bytes > 0
             && self.state.id != SYSTEM
             && settings.level().has(Feature::TotalRetention);
-        // Finalization changes the rule, which needs a check as a new limit does.
+        // Finalization changes the rule, and a changed rule needs a check just like a new limit.
         let rule = retention.with_share(if has_share { limit_bytes } else { 0 });
         if !planner.begin_check(now.mono_ms, self.state.layout_version, rule) {
             return Ok(());

@@ -13,7 +13,7 @@ pub(in crate::host) struct Flushes {
 }
 
 impl Flushes {
-    /// A memtable was frozen.
+    /// Records that a memtable was frozen.
     pub(in crate::host) fn began(&mut self) {
         assert!(!self.blocked, "applying went on behind a flush that waits");
         self.running += 1;
@@ -30,7 +30,7 @@ impl Flushes {
         self.blocked = false;
     }
 
-    /// Whether applying waits until one has finished.
+    /// Whether applying waits for a running flush to finish.
     pub(in crate::host) const fn is_blocked(&self) -> bool {
         self.blocked
     }
@@ -45,7 +45,7 @@ impl Flushes {
 pub(in crate::host) enum Gain {
     /// Everything that is applied is already in segments.
     Nothing,
-    /// Too little for a segment, unless a flush is requested.
+    /// Too little to be worth a segment, unless a flush is requested.
     Little,
     /// WAL space that the shard needs to accept deliveries again.
     Log,
@@ -81,7 +81,7 @@ impl NextFlush {
         is_worth_it && self != Self::Proposed && flushes.running < MAX_FROZEN
     }
 
-    /// Raft has taken it.
+    /// Records that Raft has accepted the proposal of a flush.
     pub(in crate::host) fn proposed(&mut self) {
         assert_ne!(*self, Self::Proposed, "two flushes are proposed");
         *self = Self::Proposed;
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(due_for(next, &flushes), [Gain::Memory]);
         flushes.began();
         assert_eq!(due_for(next, &flushes), []);
-        // A leader with a faster disk had proposed one.
+        // A leader with a faster disk had proposed another flush.
         flushes.block();
         assert!(flushes.is_blocked());
         flushes.finished();

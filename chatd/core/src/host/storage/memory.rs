@@ -13,7 +13,7 @@ use crate::{
     store::ShardStore,
 };
 
-/// Shards that are flushed at once when the process is near its cap.
+/// The most shards that are flushed at once when the process is near its memory limit.
 const FLUSHED_AT_ONCE: usize = 8;
 /// Smaller shards are not flushed for memory, because that would create many tiny segments. The threshold is lower
 /// where so many shards would exceed the budget.
@@ -21,7 +21,7 @@ const LEAST_BYTES: u64 = 256 * 1024;
 /// Followers request a flush only above this multiple of the budget. The leader has the same rows and
 /// its own budget, and a request that crosses its flush creates a tiny segment.
 const FOLLOWERS_BUDGETS: u64 = 2;
-/// The shortest interval between such requests.
+/// The shortest interval between the flush requests of followers.
 const FOLLOWERS_ASK_MS: u64 = 1_000;
 
 /// What a flush of a shard would free.
@@ -57,7 +57,7 @@ pub(in crate::host) fn when_short(held: Vec<Held>, settings: &HostSettings) -> V
 /// share, and may use what the others leave.
 #[derive(Debug, Default)]
 pub(in crate::host) struct Budget {
-    /// What the other hosts were told that this one holds.
+    /// The unflushed bytes that this host last published to the other hosts.
     told_bytes: u64,
     followers_ask_from_ms: u64,
 }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
     use crate::placement::map::ShardMap;
 
-    /// With a budget of 1,000 KiB, of shards 0, 1 … that hold so many and lead or not.
+    /// The shards to flush at a budget of 1,000 KiB. `shards` has the size of each, and whether it leads.
     fn over(budget: &mut Budget, now_ms: u64, shards: &[(u64, bool)]) -> Vec<u16> {
         let settings = node_of(1);
         budget.told_bytes = 0;

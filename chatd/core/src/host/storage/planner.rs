@@ -4,7 +4,7 @@ use crate::{compaction::Retention, message::Now};
 
 /// An age limit is checked at least this often.
 const MAX_CHECK_MS: u64 = 60_000;
-/// A step of the clock up to this size counts at once.
+/// The clock may jump ahead by this much and still count at once.
 const MAX_STEP_MS: u64 = 10_000;
 /// A larger jump ahead counts after it has lasted this long.
 const JUMP_DELAY_MS: u64 = 3_600_000;

@@ -17,9 +17,9 @@ use crate::{
     store::ShardStore,
 };
 
-/// The memory of the rows that one byte of a short message's entry becomes.
+/// The bytes of memory that rows take for each byte of a short message's entry.
 const ROWS_PER_ENTRY_BYTE: u64 = 8;
-/// After this time one more shard replays if it can. Those before it may be unable to flush, for lack of a quorum or
+/// After this time, one more shard replays if it can. The earlier ones may be unable to flush, for lack of a quorum or
 /// of disk space.
 const MAX_TURN_MS: u64 = 2_000;
 

@@ -1,8 +1,8 @@
 //! Pauses a replica that follows or replays its log, whose rows no admission has limited.
 //!
-//! While memory is full, it applies nothing until its flush has ended. Versions up to 0.1.5 also wrote oversized entries,
-//! whose rows cannot be flushed before the entry ends. While memory is short, one shard of the node applies such entries at
-//! a time, and none does while the process is near its limit.
+//! While memory is full, it applies nothing until its flush has ended. Versions up to 0.1.5 also wrote oversized
+//! entries, whose rows cannot be flushed before the entry ends. While memory is short, one shard of the node applies
+//! such entries at a time, and none does while the process is near its limit.
 
 use crate::{
     host::{

@@ -8,7 +8,7 @@ const REPORT_INTERVAL_MS: u64 = 2_000;
 /// The size that a leader reports, and the last answer.
 #[derive(Debug, Default)]
 pub(in crate::host) struct Share {
-    /// It is `None` while no size limit applies to the total.
+    /// The size to report, or `None` while no size limit applies to the total.
     report: Option<SizeReport>,
     next_report_ms: u64,
     bytes: Option<u64>,

@@ -46,15 +46,15 @@ pub const ENTRY_COST: EntryCost = EntryCost {
 /// The parameters from which an entry's worst-case size in the WAL is computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryCost {
-    /// Bytes besides the payload.
+    /// The bytes of an entry besides its payload.
     pub overhead: u64,
     /// An entry is padded to a multiple of this, and one more block records that it is durable.
     pub block: u64,
 }
 
 impl EntryCost {
-    /// The worst size of an entry. One without a payload, which a leader begins with,
-    /// is not counted: it goes into the reserve.
+    /// The worst-case size of an entry. A leader's first entry has no payload and is not counted, because it uses the
+    /// reserve.
     #[must_use]
     pub const fn of(&self, payload_bytes: usize) -> u64 {
         if payload_bytes == 0 {
@@ -67,7 +67,7 @@ impl EntryCost {
 /// The WAL space that a host may use in one poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalAllowance {
-    /// Bytes that entries may take until it is given back.
+    /// The bytes that entries may take until the allowance is given back.
     pub lent: u64,
     /// The free bytes on the whole node, which decide which work waits first.
     pub free: u64,
@@ -87,9 +87,9 @@ impl WalAllowance {
 /// A host's use of its WAL allowance, reported after a poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Returned {
-    /// What was not used.
+    /// The lent bytes that were not used.
     pub left: u64,
-    /// What was taken of the reserve.
+    /// The bytes that were taken from the reserve.
     pub reserve: u64,
 }
 
@@ -175,7 +175,7 @@ impl WalSpace {
         (count, taken)
     }
 
-    /// What was taken will not be written.
+    /// Returns space that was taken for entries which will not be written.
     pub(in crate::host) const fn put_back(&mut self, bytes: u64) {
         self.lent.lent = self.lent.lent.saturating_add(bytes);
     }
@@ -185,7 +185,7 @@ impl WalSpace {
         log_bytes <= self.lent.free
     }
 
-    /// Whether it takes deliveries and marks of other shards.
+    /// Whether a shard that holds `log_bytes` of the WAL accepts deliveries and marks from other shards.
     pub(in crate::host) const fn takes_deliveries(&self, log_bytes: u64) -> bool {
         log_bytes <= self.lent.free / 2
     }
@@ -202,8 +202,8 @@ impl WalSpace {
     }
 }
 
-/// Bytes of the largest entry that one request leads to: a change of a group names its
-/// members in the command and in the body, also those whom the request names by id.
+/// The bytes of the largest entry that one request can cause. A change of a group has the names of its members in both
+/// the command and the body, including members that the request gives by id.
 #[must_use]
 pub const fn largest_entry_bytes(limits: &Limits) -> usize {
     const OTHER_FIELDS: usize = 4096;
@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(wal_space.fitting(0, entries()), (5, 5 * 8192));
         assert_eq!(wal_space.fitting(3 * 8192, entries()), (2, 5 * 8192));
         assert_eq!(wal_space.fitting(5 * 8192, entries()), (0, 5 * 8192));
-        // What a leader begins with is not counted.
+        // A leader's first entry has no payload, and is not counted.
         assert_eq!(wal_space.fitting(5 * 8192, [0, 0].into_iter()).0, 2);
     }
 
@@ -298,7 +298,7 @@ mod tests {
         let wal_space = wal_space(0, 1000);
         assert!(wal_space.takes_requests(1000) && !wal_space.takes_requests(1001));
         assert!(wal_space.takes_deliveries(500) && !wal_space.takes_deliveries(501));
-        // A part of the capacity here is 2^20 / 256 bytes, a quarter of it 1024.
+        // A shard's share of the capacity is 2^20 / 256 bytes here, and a quarter of that is 1024.
         assert!(wal_space.wants_flush(1025, 256) && !wal_space.wants_flush(1024, 256));
         assert!(
             !wal_space.wants_flush(500, 1 << 20),
