@@ -42,9 +42,9 @@ pub(crate) struct Feed {
     pub device: DeviceId,
     /// The log index at which the session first attached, possibly under another leader.
     pub first: u64,
-    /// When its HELLO came, in seconds of its node's clock.
+    /// When the session's HELLO arrived, in seconds of its node's clock.
     pub hello_s: u32,
-    /// How its connection encodes.
+    /// The encoding of the session's connection.
     pub encoding: Encoding,
     /// Whether the session counts for its user's presence.
     pub foreground: bool,
@@ -65,7 +65,7 @@ pub(crate) struct Feed {
     pub waits_for_page: bool,
     /// Since when the session has been behind without sending CREDIT or ACK.
     pub slow_since_ms: Option<u64>,
-    /// Events of this pass.
+    /// The events of this pass that are not yet handed out.
     pub pending: VisibleEvents,
 }
 
@@ -103,12 +103,12 @@ pub(crate) enum Wanted {
 /// The attached sessions of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Delivery {
-    /// Boxed: sessions come in rising order, which leaves half of each node of the tree empty.
+    /// Feeds are boxed, because sessions arrive in rising order, which leaves each B-tree node half empty.
     feeds: BTreeMap<SessionId, Box<Feed>>,
     by_user: BTreeMap<UserId, SmallVec<[SessionId; 1]>>,
     /// Sessions that want a page and may have one.
     wanting: BTreeSet<SessionId>,
-    /// The last one that had a page: the next in order is served next.
+    /// The session that was last sent a page. The one after it is served next.
     served: SessionId,
     slow: BTreeSet<(u64, SessionId)>,
     /// Sessions with pending events.
@@ -160,26 +160,26 @@ impl Delivery {
         self.by_user.get(&user).map_or(&[], |sessions| sessions)
     }
 
-    /// `None` if the session is not attached here.
+    /// A session's feed, or `None` if the session is not attached here.
     #[must_use]
     pub(crate) fn feed(&self, session: SessionId) -> Option<&Feed> {
         self.feeds.get(&session).map(Box::as_ref)
     }
 
-    /// How many are attached.
+    /// The number of attached sessions.
     #[must_use]
     pub(crate) fn len(&self) -> usize {
         self.feeds.len()
     }
 
-    /// Whether none is attached.
+    /// Whether no session is attached.
     #[must_use]
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.feeds.is_empty()
     }
 
-    /// All of them.
+    /// All attached sessions.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
         self.feeds.keys().copied()
     }
@@ -236,7 +236,7 @@ impl Delivery {
         }
     }
 
-    /// A mark of an inbox changed.
+    /// Delivers a changed mark of a user's inbox to that user's sessions.
     pub(crate) fn receipt(&mut self, user: UserId, receipt: &frame::Receipt) {
         let Some(sessions) = self.by_user.get(&user) else {
             return;
@@ -244,7 +244,7 @@ impl Delivery {
         for &session in sessions {
             let feed = self.feeds.get_mut(&session).expect("by_user names feeds");
             feed.marks_head = receipt.to_version.max(feed.marks_head);
-            // Under pressure receipts wait in the store, where they coalesce.
+            // The receipts of a session that is behind or has no credits wait in the store, where they coalesce.
             if feed.marks_sent == receipt.from_version && feed.credits > 0 {
                 feed.marks_sent = receipt.to_version;
                 self.out
@@ -255,14 +255,14 @@ impl Delivery {
         }
     }
 
-    /// Something that is no event goes to a session as it is.
+    /// Sends a frame that is not an event to a session, if that is attached.
     pub(crate) fn signal(&mut self, session: SessionId, body: Body) {
         if self.feeds.contains_key(&session) {
             self.out.push((session, ToSession::Signal(body)));
         }
     }
 
-    /// A lossy signal for all sessions of a user that keep up.
+    /// Sends a signal to the sessions of a user that are at the head and have credits. The others miss it.
     pub(crate) fn lossy_signal(&mut self, user: UserId, body: &Body) {
         let Some(sessions) = self.by_user.get(&user) else {
             return;
@@ -275,7 +275,7 @@ impl Delivery {
         }
     }
 
-    /// A session takes more events.
+    /// Adds event credits that a session's client has granted.
     pub(crate) fn credit(&mut self, now_ms: u64, session: SessionId, events: u32) {
         let Some(feed) = self.feeds.get_mut(&session) else {
             return;
@@ -323,7 +323,7 @@ impl Delivery {
         Ok(Some(acked))
     }
 
-    /// The next session that waits for a page, and which. Round robin.
+    /// Takes the next session that waits for a page, round robin, together with the page that it wants.
     pub(crate) fn next_wanted(&mut self, now_ms: u64) -> Option<(SessionId, Wanted)> {
         loop {
             let mut behind = self.wanting.range((Excluded(self.served), Unbounded));
@@ -356,7 +356,7 @@ impl Delivery {
         }
     }
 
-    /// The session may have its page now.
+    /// Offers pages to a held session again.
     pub(crate) fn release(&mut self, session: SessionId) {
         if let Some(feed) = self.feeds.get_mut(&session) {
             feed.waits_for_page = false;
@@ -407,7 +407,7 @@ impl Delivery {
         None
     }
 
-    /// The page of [`Wanted::Receipts`]; the last one if `done`.
+    /// Delivers the page of [`Wanted::Receipts`]. `done` says that it is the last one.
     pub(crate) fn receipts_page(
         &mut self,
         session: SessionId,
@@ -443,7 +443,7 @@ impl Delivery {
         }
         self.out.shrink_to(LIST_KEEPS);
         for session in self.pending.drain(..) {
-            // Detached, or flushed with a page, meanwhile.
+            // The session may have been detached meanwhile, or its events may have left with a page.
             let Some(feed) = self.feeds.get_mut(&session) else {
                 continue;
             };

@@ -15,7 +15,7 @@ pub(crate) const MAX_MARKS: usize = 256;
 /// The coalesced requests of one session that wait to be resent.
 #[derive(Debug, Default)]
 pub struct Resend {
-    /// When the owner should resend them.
+    /// When the owner should resend the requests.
     pub(crate) due_ms: u64,
     /// The epoch under which the coalesced requests are resent.
     pub(crate) epoch: u32,
@@ -32,7 +32,7 @@ pub struct Resend {
 }
 
 impl Resend {
-    /// Keeps a request. False if the marks are too many.
+    /// Keeps a request. Returns false if too many marks wait.
     pub fn keep(&mut self, to: ToShard) -> bool {
         self.epoch = self.epoch.max(to.epoch);
         match to.request {
@@ -54,7 +54,7 @@ impl Resend {
             }
             Request::Detach { .. } => self.detach.push(to),
             Request::PresenceSubscribe { .. } | Request::ReadGroup { .. } => self.unasked.push(to),
-            // Everything else is refused or dropped where it came back.
+            // The session refuses or drops any other request when the queue returns it.
             _ => {}
         }
         true
@@ -93,7 +93,7 @@ impl Resend {
             && self.detach.is_empty()
     }
 
-    /// Everything kept, for another try.
+    /// Returns all kept requests for another attempt.
     #[must_use]
     pub fn offer(
         self,

@@ -141,7 +141,7 @@ impl Session {
         self.identity.as_ref().map(|identity| identity.app.as_str())
     }
 
-    /// What its requests have cost since it began, in units: see [`crate::cost`].
+    /// What the session's requests have cost since it began, in the units of [`crate::cost`].
     #[must_use]
     pub const fn spent(&self) -> u64 {
         self.rate_limiter.total()
@@ -255,7 +255,7 @@ impl Session {
             Some(_) if matches!(to.request, Request::Voice { .. }) => {
                 self.refused_unasked(now, &Refusal::new(Code::Overloaded, "the queue is full"));
             }
-            // Typing is dropped first.
+            // TYPING is the first request to be dropped under load.
             None if matches!(to.request, Request::Typing { .. }) => {}
             // The session's own requests are kept too, because no client would see their refusal and retry.
             _ => self.keep(now, to, out),

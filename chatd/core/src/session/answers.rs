@@ -28,7 +28,7 @@ use crate::{
 };
 
 impl Session {
-    /// A request was refused: by its shard, or by a full queue.
+    /// Handles the refusal of a request by its shard or by a full queue.
     pub(super) fn refused(
         &mut self,
         now: Now,
@@ -38,7 +38,7 @@ impl Session {
     ) {
         let Some(work) = &mut self.work else { return };
         if refusal.code == Code::OutOfOrder && work.is_behind(req) {
-            // Its predecessor went to another leader and will be retried.
+            // The request's predecessor went to another leader and will be retried.
             if let Some(shard) = work.unanswered.shard_of(req) {
                 return self.not_led(now, shard);
             }
@@ -243,7 +243,7 @@ impl Session {
 
     fn reattached(&mut self, now: Now, attached: &Attached, out: &mut Vec<Output>) {
         self.continue_at_leader(now, attached, out);
-        // What the client granted meanwhile.
+        // The new leader gets the credits that the client granted meanwhile.
         if let Some(user) = self.user() {
             self.release_events(user, out);
         }
@@ -385,7 +385,7 @@ impl Session {
     }
 }
 
-/// Bytes that are to be written.
+/// The number of bytes that these outputs write to the client.
 fn written(out: &[Output]) -> usize {
     let bytes = |output: &Output| match output {
         Output::Write { bytes, .. } => bytes.len(),
@@ -419,7 +419,7 @@ fn write_events(
     Ok(())
 }
 
-/// Only the encoder knows a frame's length in JSON, so a frame that turns out too long is halved.
+/// Writes events as one frame, or halves them if it turns out too long. Only the encoder knows its length in JSON.
 fn write_batch(
     encoding: Encoding,
     batch: &[Event],

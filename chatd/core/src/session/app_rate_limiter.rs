@@ -52,19 +52,19 @@ impl AppRateLimiter {
         self.lock().other_nodes = nodes.saturating_sub(1) as u64;
     }
 
-    /// Whether a request of an app passes.
+    /// Checks whether an app's limit admits a request.
     ///
     /// # Errors
-    /// RATE_LIMITED, and when one will.
+    /// RATE_LIMITED, with the time until a request will pass.
     pub fn passes(&self, app: &str, now_ms: u64) -> Result<(), Refusal> {
         let passes = self.with(app, now_ms, |bucket, rate| bucket.passes(rate, now_ms));
         passes.unwrap_or(Ok(())).map_err(exceeded)
     }
 
-    /// The same for an item of a backend's batch, which leaves half of the burst to the app's users.
+    /// Checks the limit for an item of a backend's batch, which must leave half of the burst to the app's users.
     ///
     /// # Errors
-    /// RATE_LIMITED, and when one will pass.
+    /// RATE_LIMITED, with the time until an item will pass.
     pub fn passes_in_bulk(&self, app: &str, now_ms: u64) -> Result<(), Refusal> {
         let passes = self.with(app, now_ms, |bucket, rate| {
             let mut rest = *bucket;
@@ -88,7 +88,7 @@ impl AppRateLimiter {
     /// Admits a request of the server API that counts as this many SENDs, and charges it.
     ///
     /// # Errors
-    /// RATE_LIMITED, and when one will pass.
+    /// RATE_LIMITED, with the time until a request will pass.
     pub fn admit(&self, app: &str, now_ms: u64, sends: u32) -> Result<(), Refusal> {
         self.passes(app, now_ms)?;
         self.settle(app, now_ms, 0, sends.saturating_mul(cost::SEND));
@@ -110,14 +110,14 @@ impl AppRateLimiter {
     /// Charges the worst-case cost of requests whose session ended before their answers. The user pays all
     /// of this estimate. The app pays only what it has, or one user could block all others for a minute.
     pub(super) fn may_owe(&self, app: &str, units: u32) {
-        // As of when the app was seen last: a bucket's time never goes back.
+        // Time 0 leaves the bucket as it was last seen, because a bucket's time never goes back.
         self.with(app, 0, |bucket, rate| {
             let left = u64::try_from(bucket.units(rate, 0) + 1).unwrap_or(0);
             bucket.take(rate, 0, left.min(units.into()));
         });
     }
 
-    /// `None`, and no lock, without a limit.
+    /// Runs `act` on an app's bucket. Without a limit it returns `None` and takes no lock.
     fn with<T>(
         &self,
         app: &str,
@@ -172,7 +172,7 @@ mod tests {
         assert!(apps.passes("app", 0).is_ok());
     }
 
-    /// Of a SEND each ms, for ten seconds.
+    /// Offers one SEND each ms for ten seconds, and returns how many pass.
     fn passed(apps: &AppRateLimiter, app: &str, from_ms: u64) -> usize {
         let passed = (from_ms..from_ms + 10_000).filter(|now_ms| {
             let passes = apps.passes(app, *now_ms).is_ok();

@@ -10,9 +10,9 @@ use chat_proto::{
     limits::{CUSTOM_TYPE_BYTES, Limits, MEDIA_URL_BYTES, MESSAGE_FILES, NAME_BYTES, SCHEME_MLS},
 };
 
-/// Longest cursor of a page, in bytes: the server's own are shorter.
+/// The most bytes in a page's cursor. The cursors that the server issues are shorter.
 const CURSOR_BYTES: usize = 64;
-/// Entries of a page when the client does not say.
+/// The number of entries in a page if the client gives no limit.
 const DEFAULT_PAGE: u32 = 50;
 
 fn invalid(message: impl Into<String>) -> Refusal {
@@ -37,7 +37,7 @@ pub(crate) fn plain_text(
     Ok(())
 }
 
-/// A name of a user, an app or a group.
+/// Validates the name of a user, an app or a group.
 pub(crate) fn name(field: &str, name: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_BYTES || name.chars().any(char::is_control) {
         return Err(invalid(format!(
@@ -71,7 +71,7 @@ pub(crate) fn target(
     }
 }
 
-/// One of many ids that are only noted.
+/// Validates one user id in a list.
 pub(crate) fn one_user(field: &str, id: u64) -> Result<UserId, Refusal> {
     user(field, id).map_err(|_| invalid(format!("`{field}` contains an id that is not a user id")))
 }
@@ -96,8 +96,8 @@ pub(crate) fn conversation(id: u64) -> Result<ConversationId, Refusal> {
     Ok(ConversationId(id))
 }
 
-/// A client message id or an op id. Its date is checked by the shard, after deduplication, so that
-/// a message that was committed while the clock was ahead still gets its first answer.
+/// Validates a client message id or an op id. The shard checks its date after deduplication, so that a message that was
+/// committed while the clock was ahead still gets its first answer.
 pub(crate) fn client_id(field: &str, bytes: &[u8]) -> Result<ClientId, Refusal> {
     ClientId::from_slice(bytes).ok_or_else(|| {
         invalid(format!(
@@ -106,7 +106,7 @@ pub(crate) fn client_id(field: &str, bytes: &[u8]) -> Result<ClientId, Refusal> 
     })
 }
 
-/// A message number that may be 0 for none.
+/// Validates a message number, which may be 0 for none.
 pub(crate) fn msg_id(field: &str, number: i64) -> Result<i64, Refusal> {
     if number < 0 {
         return Err(Refusal::new(
@@ -240,7 +240,7 @@ pub(crate) fn exceeded_limit(send: &frame::Send, limits: &Limits) -> Option<Code
     (send.mentions.len() > limits.mentions as usize).then_some(Code::LimitExceeded)
 }
 
-/// Who is mentioned.
+/// Validates the ids of the mentioned users.
 pub(crate) fn mentions(mentions: &[u64]) -> Result<(), Refusal> {
     mentions
         .iter()
@@ -277,13 +277,13 @@ pub(crate) fn position(cursor: &[u8]) -> Result<Option<(u64, u64)>, Refusal> {
     }
 }
 
-/// An id that must name a message.
+/// Validates an id that must name a message.
 pub(crate) fn message_id(field: &str, id: i64) -> Result<MsgId, Refusal> {
     let missing = || invalid(format!("`{field}` must be the msg_id of a message"));
     (id > 0).then_some(MsgId(id)).ok_or_else(missing)
 }
 
-/// How many entries a page has: what is asked for, within the limit.
+/// The number of entries in a page: as many as requested, within the limit.
 pub(crate) fn page(limit: u32, limits: &Limits) -> u32 {
     let asked = if limit == 0 { DEFAULT_PAGE } else { limit };
     asked.min(limits.history_page)

@@ -14,13 +14,13 @@ pub(super) struct Description {
     pub(super) is_bulk: bool,
     /// The rows that a page has read. For a change of a group it is 1, or 0 if nothing changed.
     pub(super) entries: usize,
-    /// A group and its members.
+    /// A group and its number of members.
     pub(super) group: Option<(GroupId, u32)>,
     /// The cost of a scan.
     pub(super) scan: u32,
 }
 
-/// The match has no wildcard, so that a new frame cannot take a lane by accident.
+/// Returns a frame's lane and cost. The match has no wildcard, so that a new frame cannot take a lane by accident.
 #[expect(clippy::too_many_lines, reason = "one pattern for each kind of frame")]
 pub(super) fn describe_frame(body: &Body) -> Description {
     let page = |entries| Description {

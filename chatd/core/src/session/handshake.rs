@@ -22,7 +22,7 @@ use crate::{
     message::{Attached, Identity, Now, Resume, Resumed},
 };
 
-/// Bytes of a resume token: a generation (u32) and 16 bytes of MAC.
+/// The size of a resume token: a generation (u32) and 16 bytes of MAC.
 const RESUME_TOKEN_BYTES: usize = 20;
 
 thread_local! {
@@ -204,7 +204,7 @@ impl Session {
         };
         self.rate_limiter
             .filled(&self.settings.limits, now, &attached.allowance);
-        // The cluster's, and what this node's operator lowered.
+        // The cluster's limits apply, except where this node's operator has set lower ones.
         let (own, theirs) = (&self.settings.limits, &attached.limits);
         let limits = Limits {
             content_bytes: theirs.content_bytes.min(own.content_bytes),
@@ -268,7 +268,7 @@ impl Session {
         names
     }
 
-    /// generation · MAC(user, device, generation).
+    /// Builds a resume token: the generation, followed by MAC(user, device, generation).
     pub(super) fn resume_token(&self, user: UserId, generation: u32) -> Bytes {
         let mut claimed = [0; 20];
         claimed[..8].copy_from_slice(&user.0.to_be_bytes());
@@ -298,7 +298,7 @@ impl Session {
     }
 }
 
-/// The daemon checks a token's size, because the limit is one of its settings.
+/// Checks a token, apart from its size. The daemon checks that, because the limit is one of its settings.
 fn check_token(token: &str) -> Result<(), Refusal> {
     if token.is_empty() {
         let missing = "`token` is empty: send the JWT from the identity provider";

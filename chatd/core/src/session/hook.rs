@@ -166,7 +166,7 @@ fn build_question(ex: &Exchange<'_>, request: &Request) -> Option<Question> {
     })
 }
 
-/// The same for a reaction, a change of a group or a profile.
+/// What the hook is asked about a reaction, a change of a group or a profile.
 fn build_text_question(ex: &Exchange<'_>, request: &Request) -> Option<Question> {
     let (id, to, target, texts) = match request {
         Request::Operation { op, .. } if op.action.verb() == Verb::React && !op.is_checked => (
@@ -224,7 +224,7 @@ fn apply_verdict(request: &mut Request, verdict: Verdict) {
     }
 }
 
-/// A sealed message or edit with another content.
+/// Returns a sealed message or edit with its content replaced.
 fn replace_content(sealed: &Bytes, content: frame::Content) -> Option<Bytes> {
     let (old, content) = (body::open(sealed).ok()?, Some(content));
     let new = if old.scheme == body::SCHEME_MESSAGE {

@@ -24,7 +24,7 @@ use crate::{
 /// An event that a session handles.
 #[derive(Debug)]
 pub enum Input {
-    /// A frame came.
+    /// A frame arrived from the client.
     Frame(Frame),
     /// Bytes arrived that are not a valid frame. The session tells the client and ends.
     BadFrame(Refusal),
@@ -34,19 +34,19 @@ pub enum Input {
     Authenticated(Result<Identity, Refusal>),
     /// A message from a shard thread.
     Host(ToSession),
-    /// A [`Output::Submit`] found the host's queue full; it comes back.
+    /// The request of an [`Output::Submit`], returned because the host's queue was full.
     Overloaded(ToShard),
-    /// The server drains, or answers [`Output::Unserved`]: GOAWAY, then the session goes on until the client leaves
-    /// or the daemon closes it.
+    /// The server drains, or answers [`Output::Unserved`]. The session writes GOAWAY, and goes on until the client
+    /// leaves or the daemon closes it.
     Drain {
-        /// The client reconnects at a random time within this.
+        /// The client reconnects at a random time within this period.
         reconnect_within_ms: u32,
         /// The `host:port` to reconnect to, or empty for the same endpoint.
         endpoint: String,
     },
-    /// Another node has fewer clients: GOAWAY, and the session goes on until the client leaves.
+    /// Another node has fewer clients. The session writes GOAWAY, and goes on until the client leaves.
     Redirect {
-        /// The client reconnects at a random time within this.
+        /// The client reconnects at a random time within this period.
         reconnect_within_ms: u32,
         /// The `host:port` of that node, or empty if it has none of its own.
         endpoint: String,
@@ -67,7 +67,7 @@ pub enum Output {
     Write {
         /// The encoded frame.
         bytes: Bytes,
-        /// A PAGE.
+        /// Whether the frame is a PAGE, which takes the bulk lane.
         bulk: bool,
     },
     /// Audio for the client, or an event for the metrics of push-to-talk.
@@ -84,13 +84,13 @@ pub enum Output {
     },
     /// Ask the app's hook about a message, and answer with [`ToSession::Verdict`] in any case.
     Hook(Box<Question>),
-    /// Hand this to the host of its shard.
+    /// Hand this request to the host of its shard.
     Submit(ToShard),
     /// The session's own shard has had no reachable leader for seconds. Answer with [`Input::Drain`] if
     /// other nodes may serve the client. Otherwise the session waits and repeats this output.
     Unserved,
-    /// End the connection after what was written. A WebSocket closes with 1000 for
-    /// none, else with 4000 + code; QUIC with the code.
+    /// Close the connection after the frames that were written. A WebSocket closes with 1000 without a refusal, and
+    /// otherwise with 4000 + its code. QUIC closes with the code.
     Close(Option<Refusal>),
 }
 
@@ -121,17 +121,17 @@ pub struct WebPushSettings {
 pub struct SessionSettings {
     /// What clients may send.
     pub limits: Limits,
-    /// What WELCOME tells clients: send something at least this often.
+    /// The heartbeat interval in WELCOME. A client must send something at least this often.
     pub heartbeat_ms: u32,
     /// The key of the resume token's MAC. Changing it voids old tokens, which costs their clients only the
     /// shortcut.
     pub resume_key: [u8; 32],
-    /// What this server can, as WELCOME lists it.
+    /// The capabilities of this server, as WELCOME lists them.
     pub capabilities: Vec<String>,
-    /// Bytes that may wait for a client: the shard is given credits for about half of it at a time.
+    /// The most bytes that may wait for a client. The shard gets credits for about half of them at a time.
     pub mailbox_bytes: usize,
-    /// How long the server may take to check a token, and then a shard to attach the
-    /// session, before it is UNAVAILABLE.
+    /// How long the token check may take, and then how long the attachment may take, before the session ends as
+    /// UNAVAILABLE.
     pub attach_timeout_ms: u64,
     /// Whether other nodes may lead shards. If so, unanswered requests are kept for retries.
     pub retries: bool,
@@ -139,7 +139,7 @@ pub struct SessionSettings {
     pub is_doubling: Arc<AtomicBool>,
     /// The bytes that all sessions with these settings keep for retries.
     pub kept_bytes: Arc<AtomicUsize>,
-    /// The per-app rate limiter of those sessions.
+    /// The per-app rate limiter of all sessions with these settings.
     pub apps: Arc<AppRateLimiter>,
     /// The apps that have a hook before sending.
     pub hooks: Arc<HookedApps>,
@@ -148,7 +148,7 @@ pub struct SessionSettings {
 }
 
 impl SessionSettings {
-    /// Defaults around a key.
+    /// Returns the default settings with these limits and this resume key.
     #[must_use]
     pub fn new(limits: Limits, resume_key: [u8; 32]) -> Self {
         Self {
@@ -168,7 +168,7 @@ impl SessionSettings {
     }
 }
 
-/// The daemon adds `media` and `push` if it is configured for them.
+/// The default capabilities. The daemon adds `media` and `push` if it is configured for them.
 fn default_capabilities() -> Vec<String> {
     let needs_settings = |it: &Capability| matches!(it, Capability::Media | Capability::Push);
     let optional = Capability::ALL

@@ -41,17 +41,17 @@ pub(crate) struct Lanes {
 struct Lane {
     /// The place of the next new message.
     next: u64,
-    /// With their places, in their order.
+    /// The messages in flight with their places, in the client's order.
     in_flight: Vec<(u64, ClientId)>,
     /// The messages that await a retry, by place, each with the number of its refusal.
     owed: BTreeMap<u64, (ClientId, u64)>,
-    /// The place of the first that failed, and until when it is waited for.
+    /// The place of the first message that failed, and until when its retry is awaited.
     failed: Option<(u64, u64)>,
     refusals: u64,
 }
 
 impl Lane {
-    /// The place of a message, and the number of its refusal if it comes again.
+    /// The place of a message, and the number of its refusal if it is a retry.
     fn place(&self, id: ClientId) -> (u64, Option<u64>) {
         let owed = self.owed.iter().find(|(_, (other, _))| *other == id);
         owed.map_or((self.next, None), |(place, (_, refusal))| {
@@ -82,7 +82,7 @@ impl Lane {
         }
     }
 
-    /// What is owed no more: it came, or will not.
+    /// Stops waiting for the owed messages that `gone` selects, because they have arrived or never will.
     fn forget(&mut self, gone: impl Fn(u64, ClientId) -> bool) {
         self.owed.retain(|place, (id, _)| !gone(*place, *id));
         self.failed = self
@@ -118,7 +118,7 @@ impl Lanes {
                 && lane.place(abandoned).1.is_some()
             {
                 lane.forget(|_, owed| owed == abandoned);
-                // Its client knows what was refused until now.
+                // A client that abandons a message knows of all refusals so far.
                 refusal = Some(lane.refusals);
             }
             if let Some(failed) = lane.blocks(now, place, refusal) {
@@ -132,7 +132,7 @@ impl Lanes {
             }
             lane.forget(|other, _| other < place);
             let mut before = lane.in_flight.iter().rev();
-            // Its own repetition is not before it.
+            // Another attempt of the same message is not its predecessor.
             let previous = before.find(|(other, before)| *other < place && *before != id);
             Ok(previous.map(|(_, id)| *id))
         })
@@ -142,7 +142,7 @@ impl Lanes {
     pub(crate) fn record_submission(&mut self, conversation: ConversationId, id: ClientId) {
         self.change(conversation, |lane| {
             let (place, _) = lane.place(id);
-            // Its repetition may have failed at a place of its own.
+            // Another attempt of the same message may have failed at a place of its own.
             lane.forget(|owed, other| owed == place || other == id);
             lane.next = lane.next.max(place + 1);
             let at = lane.in_flight.partition_point(|(other, _)| *other < place);
@@ -184,7 +184,7 @@ impl Lanes {
         }
     }
 
-    /// Whether another one is in flight before it.
+    /// Whether another message of the conversation is in flight before this one.
     pub(crate) fn is_behind(&self, conversation: ConversationId, id: ClientId) -> bool {
         let lane = self.lanes.get(&conversation);
         let first = lane.and_then(|lane| lane.in_flight.first());
@@ -195,12 +195,12 @@ impl Lanes {
         self.lanes.is_empty()
     }
 
-    /// Whether more is owed than is kept.
+    /// Whether more than `most` messages await a retry.
     pub(crate) const fn owe_more_than(&self, most: usize) -> bool {
         self.owed > most
     }
 
-    /// Changes a lane; a quiet one goes.
+    /// Changes the lane of a conversation, and removes it if no message is in flight or owed.
     fn change<T>(
         &mut self,
         conversation: ConversationId,
@@ -261,7 +261,7 @@ mod tests {
         lanes.record_failure(NOW, HERE, id(1));
         assert_eq!(lanes.admit(NOW, HERE, id(1), None), Ok(None));
         assert_eq!(refused(&mut lanes, 2, None), Some(Code::OutOfOrder));
-        // 1 is held back in its turn, and is still the first.
+        // The retry of 1 is held too, and 1 is still the first.
         lanes.hold_send(NOW, HERE, id(1));
         assert_eq!(refused(&mut lanes, 2, None), Some(Code::OutOfOrder));
         lanes.record_submission(HERE, id(1));
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(lanes.admit(NOW, HERE, id(1), None), Ok(None));
         lanes.record_submission(HERE, id(1));
         assert_eq!(lanes.admit(NOW, HERE, id(2), None), Ok(Some(id(1))));
-        // 2 is given up, and 3 comes.
+        // The client abandons 2 and sends 3.
         assert_eq!(lanes.admit(NOW, HERE, id(3), Some(id(2))), Ok(Some(id(1))));
         lanes.record_submission(HERE, id(3));
         assert_eq!(lanes.admit(NOW, HERE, id(4), None), Ok(Some(id(3))));
@@ -335,7 +335,7 @@ mod tests {
         lanes.record_answer(HERE, id(1));
         lanes.record_failure(NOW, HERE, id(1));
         assert_eq!(refused(&mut lanes, 2, None), None);
-        // The other way round as well.
+        // The same holds if the failure arrives before the answer.
         lanes.record_submission(HERE, id(3));
         lanes.record_submission(HERE, id(3));
         lanes.record_failure(NOW, HERE, id(3));
@@ -343,7 +343,7 @@ mod tests {
         assert_eq!(refused(&mut lanes, 4, None), None);
     }
 
-    /// Clients name one message that they gave up, also if there are several.
+    /// A client names only one abandoned message, even if it has given up several.
     #[test]
     fn with_the_one_that_is_named_those_go_that_were_refused_behind_it() {
         let mut lanes = Lanes::default();

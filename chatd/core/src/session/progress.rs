@@ -32,11 +32,11 @@ const PATIENCE_MS: u64 = 1_000;
 const KEPT_BYTES: usize = 256 * 1024;
 /// During a doubling, a session waits this many times as long and keeps this many times as much.
 const DOUBLING_FACTOR: u8 = 8;
-/// The bytes that all sessions of a node keep together.
+/// The most bytes that all sessions of a node together keep for retries.
 const ALL_KEPT_BYTES: usize = 64 * 1024 * 1024;
 /// Within this time a leader has logged a MARK or is known to have failed.
 const MARK_MS: u64 = 10_000;
-/// MARKs of that time that are kept at most, the newest.
+/// The most MARKs that are kept from the last `MARK_MS`. The oldest are dropped first.
 const MAX_MARKS: usize = 256;
 
 /// The client's position in its inbox, and the other state that a new leader needs.
@@ -46,7 +46,7 @@ pub(crate) struct Progress {
     pub(super) attachment: u32,
     /// When HELLO came, in seconds.
     pub(super) hello_s: u32,
-    /// The position at which the session began, or 0 before it was attached.
+    /// The log index at which the session first attached, or 0 before that.
     pub(super) first: u64,
     /// What the client has received. Before the first attachment, it is the position that the client
     /// claimed.
@@ -61,9 +61,9 @@ pub(crate) struct Progress {
 /// State that only some sessions have.
 #[derive(Debug, Default)]
 struct Subscriptions {
-    /// Where the session went on after a GAP at its beginning, or 0.
+    /// The position at which the session continued after a GAP, or 0.
     gap: u64,
-    /// Whom the client watches.
+    /// The users whose presence the client watches.
     watched: Vec<UserId>,
     /// The client's recent MARKs, with their times.
     marks: VecDeque<(u64, ConversationId, MsgId)>,
@@ -88,7 +88,7 @@ impl Progress {
         }
     }
 
-    /// While there is no leader, since `led_ms`, marks do not grow old.
+    /// Remembers a MARK for a new leader. Marks age only up to `led_ms`, when the shard last had a leader.
     pub(crate) fn marked(
         &mut self,
         now: Now,
@@ -168,7 +168,7 @@ impl Progress {
             .map_or(0, |subscriptions| subscriptions.tokens_not_before_ms)
     }
 
-    /// The session begins with a GAP up to here.
+    /// Records the end of a GAP, after which the session continues.
     pub(super) fn begins_behind(&mut self, gap: u64) {
         self.subscriptions.get_or_insert_default().gap = gap;
     }
@@ -179,7 +179,7 @@ impl Progress {
             .map_or(0, |subscriptions| subscriptions.gap)
     }
 
-    /// Whom the client watches.
+    /// The users whose presence the client watches.
     pub(super) fn watched(&self) -> &[UserId] {
         self.subscriptions
             .as_ref()
@@ -216,16 +216,16 @@ impl Progress {
         Some(again.collect())
     }
 
-    /// The last event that the client was given, or had when it came.
+    /// The last event that the client was sent, or already had when it connected.
     pub(super) fn given(&self) -> u64 {
         self.resume.map_or(0, |resume| resume.inbox_seq)
     }
 
-    /// The part of these events that the client does not have. An older leader may have sent
-    /// some of them, too.
+    /// Returns the events that the client does not have yet, and advances its position past them. An earlier leader may
+    /// have sent some of the same events.
     ///
     /// # Errors
-    /// If some are missing before them.
+    /// If events are missing between the client's position and these.
     pub(super) fn new_events<'a>(&mut self, events: &'a [Event]) -> Result<&'a [Event], ()> {
         let Some(has) = &mut self.resume else {
             return Ok(events);
@@ -241,7 +241,7 @@ impl Progress {
         Ok(new)
     }
 
-    /// Whether this is news for the client, if it is one of those that are counted.
+    /// Advances the client's position by a RECEIPT or a GAP, and returns whether that is new. Other signals always are.
     pub(super) fn is_new(&mut self, signal: &Body) -> bool {
         let Some(has) = &mut self.resume else {
             return true;
@@ -269,9 +269,9 @@ pub(super) struct RetryState {
     pub(super) due_ms: Option<u64>,
     /// When the session renews its presence and receipt subscriptions.
     pub(super) renew_ms: Option<u64>,
-    /// Since when the user's own shard has no leader here.
+    /// Since when this node has known no leader of the user's own shard.
     pub(super) away_ms: Option<u64>,
-    /// The client was told that others may serve it.
+    /// Whether the client was told that other nodes may serve it.
     pub(super) leaves: bool,
     /// For each shard that is waited for, when it was last retried.
     pub(super) shards: BTreeMap<ShardId, Option<u64>>,
@@ -281,12 +281,12 @@ pub(super) struct RetryState {
 #[derive(Debug)]
 struct Asked {
     req: u32,
-    /// From then on, it is refused if its shard has no leader.
+    /// The time from which the request is refused if its shard has no leader.
     until_ms: u64,
     shard: ShardId,
     /// `None` if the request exceeded the bytes that are kept for retries.
     kept: Option<Kept>,
-    /// It was submitted again.
+    /// Whether the request was submitted again.
     is_repeated: bool,
 }
 
@@ -312,7 +312,7 @@ pub(super) struct Unanswered {
 }
 
 impl Unanswered {
-    /// `all` has the bytes that the sessions of this node keep.
+    /// Records a submitted request, and keeps it for retries if it fits. `all` counts the kept bytes of the whole node.
     pub(super) fn keep(
         &mut self,
         now: Now,
@@ -354,7 +354,7 @@ impl Unanswered {
         self.asked.retain(|it| (it.req, it.shard) != (req, shard));
     }
 
-    /// Those that have waited for too long for a leader, or were not kept.
+    /// The requests whose shard is awaited, and that have waited too long for a leader or were not kept.
     pub(super) fn late(
         &self,
         now: Now,
@@ -370,14 +370,14 @@ impl Unanswered {
         late.map(|asked| asked.req).collect()
     }
 
-    /// Those of a shard that were too much to be kept: nobody will answer them.
+    /// The requests to a shard that exceeded the bytes kept for retries. Nobody will answer them.
     pub(super) fn not_kept(&self, shard: ShardId) -> Vec<u32> {
         let all = self.asked.iter();
         let lost = all.filter(|asked| asked.shard == shard && asked.kept.is_none());
         lost.map(|asked| asked.req).collect()
     }
 
-    /// What a shard has not answered, to be submitted again.
+    /// Marks a shard's unanswered requests as repeated, and returns the kept ones for resubmission.
     pub(super) fn repeat(&mut self, shard: ShardId) -> impl Iterator<Item = Request> {
         let asked = self.asked.iter_mut().filter(move |it| it.shard == shard);
         asked.filter_map(|asked| {
@@ -458,7 +458,7 @@ mod tests {
         };
         assert!((0..ALL_KEPT_BYTES / KEPT_BYTES).all(|_| is_kept(&mut sessions)));
         assert!(!is_kept(&mut sessions));
-        // Room for one more is there when another one has its answer, or has ended.
+        // One more fits once another request has its answer, or its session has ended.
         sessions[0].answered(1);
         assert!(is_kept(&mut sessions) && !is_kept(&mut sessions));
         sessions.pop();

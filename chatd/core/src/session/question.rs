@@ -40,14 +40,14 @@ pub struct Question {
 /// so a stale set lets nothing pass.
 #[derive(Debug, Default)]
 pub struct HookedApps {
-    /// It saves the lock in a cluster without hooks.
+    /// Whether any app has a hook. It saves taking the lock in a cluster without hooks.
     has_any: AtomicBool,
     /// Each app, and whether its hook has asked for the texts outside messages.
     apps: RwLock<BTreeMap<String, bool>>,
 }
 
 impl HookedApps {
-    /// Replaces the set.
+    /// Replaces the set of apps that have a hook.
     pub fn set(&self, apps: BTreeMap<String, bool>) {
         let has_any = !apps.is_empty();
         *self.apps.write().unwrap_or_else(PoisonError::into_inner) = apps;

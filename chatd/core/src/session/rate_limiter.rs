@@ -48,7 +48,7 @@ pub(crate) enum Verdict {
     Served,
     /// The frame was a signal, such as an ACK, and not a request.
     Signal,
-    /// It was refused.
+    /// The frame was refused.
     Refused,
 }
 
@@ -113,7 +113,7 @@ impl SessionRateLimiter {
         left.min(since_empty.units(rate, now.mono_ms))
     }
 
-    /// The shard, or the node, says to wait.
+    /// Records a wait that the shard or the node has imposed.
     pub(super) fn wait(&mut self, now: Now, what: Wait, ms: u32) {
         let until_ms = match what {
             Wait::User => &mut self.wait_until_ms,
@@ -266,7 +266,7 @@ impl SessionRateLimiter {
         }
     }
 
-    /// Inboxes were made for what this session sent.
+    /// Counts the inboxes that were created for what this session sent.
     pub(super) fn made_inboxes(&mut self, inboxes: u32) {
         self.inboxes = self.inboxes.saturating_add(inboxes);
     }
@@ -327,7 +327,7 @@ mod tests {
         );
         assert_eq!(hears(1, Verdict::Refused, 64 * 1024), Some(40));
         assert_eq!(hears(100_000, Verdict::Refused, 100), Some(MAX_PAUSE_MS));
-        // One that is served ends it, and a few that are refused are nothing.
+        // A served frame ends the throttling, and a few refused frames cause no pause.
         assert_eq!(hears(1, Verdict::Served, 100), None);
         assert_eq!(hears(MAX_CONSECUTIVE_REFUSALS, Verdict::Refused, 100), None);
     }
@@ -369,7 +369,7 @@ mod tests {
         }
     }
 
-    /// It is said after this session had begun with what was left then.
+    /// The refund is reported after this session has begun with the balance from before it.
     #[test]
     fn what_an_older_session_was_given_back_is_this_ones() {
         let (limits, now) = (Limits::default(), Now::default());
@@ -386,7 +386,7 @@ mod tests {
         let at = |mono_ms| monotonic(mono_ms);
         let mut rate_limiter = SessionRateLimiter::new(&limits, at(1_000));
         let full = rate_limiter.left(&limits, at(1_000));
-        // As with each attachment.
+        // Each attachment announces a wait of 0.
         rate_limiter.wait(at(1_000), Wait::User, 0);
         assert_eq!(rate_limiter.left(&limits, at(1_000)), full);
         rate_limiter.wait(at(1_000), Wait::User, 500);

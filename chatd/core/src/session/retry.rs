@@ -232,7 +232,7 @@ impl Session {
         Some(Output::Submit(ToShard::new(&self.map, shard, request)))
     }
 
-    /// Nothing is asked again any more.
+    /// Frees the retry state if no shard is awaited and no renewal is scheduled.
     fn clear_retry_state(&mut self) {
         let is_over =
             |retry: &mut Box<RetryState>| retry.shards.is_empty() && retry.renew_ms.is_none();

@@ -53,7 +53,7 @@ impl Session {
         }
     }
 
-    /// The searches whose page is being filled.
+    /// The number of searches whose page is being filled.
     pub(crate) fn count_searches(&self) -> usize {
         let parts = self.work.iter().flat_map(|it| it.parts.values());
         parts

@@ -32,7 +32,7 @@ use crate::{
 
 /// The delay before resubmitting what a full queue has returned.
 const RETRY_MS: u64 = 50;
-/// Credits a client can have granted at most; what is above is not counted.
+/// The most credits that a client can have granted. Further ones are ignored.
 pub(super) const MAX_CREDITS: u32 = 1 << 20;
 
 /// One device's session. Call [`Session::step`] with every input, perform the outputs in order, and step it
@@ -45,11 +45,11 @@ pub struct Session {
     pub(crate) map: Arc<ShardMap>,
     pub(crate) id: SessionId,
     pub(crate) encoding: Encoding,
-    /// What the client announced in HELLO.
+    /// The capabilities that the client announced in HELLO.
     pub(super) capabilities: Capabilities,
     pub(super) state: State,
     pub(crate) salts: Salts,
-    /// Set from authentication on.
+    /// The client's identity, once it is authenticated.
     pub(crate) identity: Option<Box<Identity>>,
     pub(crate) device: DeviceId,
     /// When the token expires, on the monotonic clock.
@@ -58,7 +58,7 @@ pub struct Session {
     /// The request number of a REAUTH whose token is being checked.
     pub(super) reauth: Option<u32>,
     pub(super) rate_limiter: SessionRateLimiter,
-    /// Of the frame that comes next.
+    /// The length of the next frame.
     pub(super) frame_bytes: u32,
     pub(crate) sizes: Sizes,
     pub(super) bulk_credits: u32,
@@ -71,18 +71,18 @@ pub struct Session {
 
 #[derive(Debug)]
 pub(super) enum State {
-    /// Nothing came yet.
+    /// The session waits for HELLO.
     Hello { until_ms: u64 },
     /// The token is being checked.
     Authenticating {
         until_ms: u64,
         hello: Box<frame::Hello>,
     },
-    /// The shard is asked.
+    /// The session waits for the user's shard to attach it.
     Attaching { until_ms: u64, event_credits: u32 },
-    /// Attached.
+    /// The session is attached, and serves requests.
     Live,
-    /// Nothing more is written.
+    /// The session has ended, and writes nothing more.
     Over,
 }
 
@@ -104,8 +104,8 @@ impl Salts {
 }
 
 impl Session {
-    /// A session whose connection was just accepted: HELLO is awaited. `salt_seed`
-    /// must be drawn anew for every session.
+    /// Creates the session of a newly accepted connection, which waits for HELLO. `salt_seed` must be drawn anew for
+    /// every session.
     #[must_use]
     pub fn new(
         settings: Arc<SessionSettings>,
@@ -156,7 +156,7 @@ impl Session {
         self
     }
 
-    /// What the client was told it may send.
+    /// The limits that the client was told.
     pub(crate) fn limits(&self) -> &Limits {
         self.other_limits
             .as_deref()
@@ -202,7 +202,7 @@ impl Session {
         self.work.as_mut()?.voice.as_deref_mut()
     }
 
-    /// Frees what nothing in flight needs.
+    /// Frees the state for requests and for voice once nothing needs it.
     pub(crate) fn tidy(&mut self) {
         if let Some(work) = &mut self.work {
             work.voice.take_if(|voice| voice.is_empty());
@@ -216,25 +216,25 @@ impl Session {
         });
     }
 
-    /// Whose session it is, once a token said so.
+    /// The session's user, once the token has been verified.
     #[must_use]
     pub fn user(&self) -> Option<UserId> {
         self.identity.as_ref().map(|identity| identity.user)
     }
 
-    /// Whether it is attached and serves requests.
+    /// Whether the session is attached and serves requests.
     #[must_use]
     pub const fn is_live(&self) -> bool {
         matches!(self.state, State::Live)
     }
 
-    /// Whether a shard will be asked later, with all that concerns it.
+    /// Whether the session waits for a shard's leader, to which it will then resubmit everything for that shard.
     pub(super) fn waits_for(&self, shard: ShardId) -> bool {
         let retry = self.retry.as_ref();
         retry.is_some_and(|retry| retry.shards.contains_key(&shard))
     }
 
-    /// Whether the session has no leader of its user's shard now.
+    /// Whether the session waits for a leader of its user's shard.
     pub(super) fn is_away(&self) -> bool {
         let own = self.user().map(|user| router::of_user(&self.map, user));
         self.retry.is_some() && own.is_some_and(|own| self.waits_for(own))
@@ -245,7 +245,7 @@ impl Session {
         self.end(Refusal::new(Code::UnexpectedFrame, why), out);
     }
 
-    /// Tells the client why, and ends.
+    /// Tells the client the reason, and ends the session.
     pub(super) fn end(&mut self, refusal: Refusal, out: &mut Vec<Output>) {
         self.write_frame(&refusal.to_frame(0), false, out);
         self.over(out);
@@ -305,7 +305,7 @@ impl Session {
     /// Reports the session's spending to the user's shard.
     pub(super) fn report_spending(&mut self, out: &mut Vec<Output>) {
         let Some(user) = self.user() else { return };
-        // It will be reported to the next leader.
+        // The spending will be reported to the next leader.
         if self.is_away() && self.is_live() {
             return;
         }
@@ -342,7 +342,7 @@ impl Session {
         self.keep_on(to, out);
     }
 
-    /// Keeps it with what is kept, if that is not too much.
+    /// Keeps a request for a resend, or ends the session as OVERLOADED if too many marks wait.
     pub(super) fn keep_on(&mut self, to: ToShard, out: &mut Vec<Output>) {
         if !self.resend.get_or_insert_default().keep(to) {
             let many = format!(

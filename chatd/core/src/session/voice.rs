@@ -13,7 +13,7 @@ use crate::{
 /// A Raft term and a number within it. A later grant compares higher.
 pub(crate) type Grant = (u64, u64);
 
-/// What a session listens to and says.
+/// The conversations that a session listens to, and the one in which it speaks.
 #[derive(Debug, Default)]
 pub(crate) struct VoiceState {
     pub(crate) listening: BTreeMap<ConversationId, Listening>,
@@ -24,7 +24,7 @@ pub(crate) struct VoiceState {
 pub(crate) struct Listening {
     /// The last VOICE_LISTEN about the conversation, or 0 once it is answered.
     pub(crate) req: u32,
-    /// That request stops the listening. Until it is answered, the home may still have the listener.
+    /// Whether that VOICE_LISTEN stops the listening. Until it is answered, the home may still have the listener.
     pub(crate) is_stopping: bool,
     /// The newest grant that is known. Audio of an older one is stale.
     pub(crate) newest: Grant,
@@ -47,7 +47,7 @@ impl Listening {
 pub(crate) struct Speaking {
     pub(crate) req: u32,
     pub(crate) conversation: ConversationId,
-    /// `None` until the request is answered.
+    /// The grant, or `None` until the request is answered.
     pub(crate) grant: Option<Grant>,
     pub(crate) bucket: Bucket,
 }
@@ -100,7 +100,7 @@ impl VoiceState {
         speaking.filter(|it| it.req == req && it.grant.is_none())
     }
 
-    /// A client may use a request's number again once it is answered.
+    /// Forgets a request's number, because a client may use it again once it is answered.
     fn forget_request(&mut self, req: u32) {
         for listening in self.listening.values_mut().filter(|it| it.req == req) {
             listening.req = 0;

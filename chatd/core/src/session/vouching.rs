@@ -13,7 +13,7 @@ use crate::message::ToSession;
 pub(crate) struct Vouching(MsgId);
 
 impl Vouching {
-    /// For a caller that has this id from the server.
+    /// Vouches for an id that the caller has from the server.
     pub(crate) const fn of(msg_id: MsgId) -> Self {
         Self(msg_id)
     }

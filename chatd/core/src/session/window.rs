@@ -17,18 +17,18 @@ const MAX_EVENTS: u32 = 1_024;
 /// The event credits of one session, split into those given to the shard and those withheld.
 #[derive(Debug)]
 pub(super) struct Window {
-    /// Bytes that may be under way.
+    /// The most bytes of events that may be in flight.
     bytes: u32,
-    /// About how long an event is; at first the worst is assumed.
+    /// The estimated size of an event. It starts at the worst case.
     event_bytes: u32,
-    /// Credits the shard has and has not used.
+    /// The credits that the shard holds and has not used.
     out: u32,
-    /// Credits of the client that the shard has not been given.
+    /// The client's credits that the shard has not been given.
     held: u32,
 }
 
 impl Window {
-    /// For a mailbox of so many bytes.
+    /// Creates the window for a mailbox of this size.
     pub(super) fn new(mailbox_bytes: usize) -> Self {
         Self {
             bytes: u32::try_from(mailbox_bytes / 2).unwrap_or(u32::MAX),
@@ -44,21 +44,21 @@ impl Window {
         self.release()
     }
 
-    /// The client grants more.
+    /// Adds credits that the client has granted.
     pub(super) fn grant(&mut self, credits: u32) {
         self.held = self.held.saturating_add(credits);
     }
 
-    /// Events left the mailbox.
+    /// Records that events have left the mailbox, and updates the estimate of their size.
     pub(super) fn took(&mut self, events: usize, bytes: usize) {
         let events = u32::try_from(events).unwrap_or(u32::MAX).max(1);
         self.out = self.out.saturating_sub(events);
         let mean = u32::try_from(bytes).unwrap_or(u32::MAX) / events;
-        // Rises at once and falls slowly.
+        // The estimate rises at once and falls slowly.
         self.event_bytes = mean.max(self.event_bytes / 4 * 3).max(64);
     }
 
-    /// Credits that the shard may now have; 0 until enough have been used.
+    /// Takes the credits to give to the shard now. Returns 0 while the shard holds more than half of the window.
     pub(super) fn release(&mut self) -> u32 {
         let size = (self.bytes / self.event_bytes).clamp(1, MAX_EVENTS);
         if self.out > size / 2 {
@@ -79,8 +79,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(200))]
 
-        /// Whatever is granted and taken: never more out than the window, no credit
-        /// is lost or made, and as long as the client grants, the shard gets some.
+        /// For any grants and deliveries, the shard never holds more than the window, no credit is lost or created, and
+        /// the shard gets credits as long as the client grants some.
         #[test]
         fn credits_are_conserved_and_bounded(
             first in 0u32..2_000,

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{cost, request::ToShard};
 
-/// Groups whose size a session remembers.
+/// The most groups whose size a session remembers.
 const MAX_SIZES: usize = 16;
 
 /// A request that is charged, and waits for the app's hook.
@@ -18,7 +18,7 @@ const MAX_SIZES: usize = 16;
 pub(crate) struct Held {
     pub(crate) req: u32,
     pub(crate) to: ToShard,
-    /// It waits only for the requests before it.
+    /// Whether the request waits only for the requests before it.
     pub(crate) is_decided: bool,
 }
 
@@ -71,7 +71,7 @@ impl Work {
         more
     }
 
-    /// Whether it is a message behind another of its conversation that has no answer.
+    /// Whether the request is a SEND behind an unanswered message of its conversation.
     pub(super) fn is_behind(&self, req: u32) -> bool {
         match self.in_flight.get(&req).map(|pending| pending.waiting) {
             Some(Waiting::Send {
@@ -104,9 +104,9 @@ impl Work {
 /// A request that waits for its answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pending {
-    /// What was spent for it, until its answer says what it cost.
+    /// The units charged for the request, until its answer gives the actual cost.
     pub(crate) charged: u32,
-    /// What it costs if nothing is done for it.
+    /// The request's cost if nothing is done for it.
     pub(crate) least: u32,
     /// The request's worst-case cost, and how many inboxes it may create. Both are charged if the session
     /// ends before the answer, so disconnecting early gains nothing.
@@ -130,7 +130,7 @@ impl Pending {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Waiting {
-    /// A SEND with so many bytes of content.
+    /// A SEND, with the size of its content.
     Send {
         id: ClientId,
         conversation: ConversationId,
@@ -138,10 +138,10 @@ pub(crate) enum Waiting {
         /// The user may create no inbox now, so only existing inboxes are reached.
         known_only: bool,
     },
-    /// An edit, a deletion or a reaction with a body of so many bytes.
+    /// An edit, a deletion or a reaction, with the size of its body.
     Operation {
         id: ClientId,
-        /// The group to whose members it is copied.
+        /// The group whose members get a copy of the operation.
         group: Option<GroupId>,
         bytes: usize,
     },
@@ -151,9 +151,9 @@ pub(crate) enum Waiting {
     Asked {
         id: ClientId,
     },
-    /// Its answer is a PAGE, and a bulk credit is reserved for it.
+    /// A read whose answer is a PAGE, for which a bulk credit is reserved.
     Bulk,
-    /// The same, of a group's marks.
+    /// A read of a group's marks, for which a bulk credit is reserved too.
     Marks {
         group: GroupId,
         follow: bool,
@@ -185,7 +185,7 @@ impl Sizes {
         members
     }
 
-    /// The newest stands first, and the last one makes room.
+    /// Records a group's size at the front. In a full list, a new group evicts the last one.
     pub(super) fn learn(&mut self, group: GroupId, members: u32) {
         let sizes = self.0.get_or_insert_default();
         let at = sizes.iter().position(|(id, _)| *id == group.0);

@@ -6,10 +6,10 @@
 //! second by default. A's shard shows B to A only if B has written to A. Until then B is not watched
 //! either, so unrelated ids cost only their space in the subscription.
 //!
-//! Bounds: the session's limit bounds its subscriptions. A user has at most [`MAX_WATCHERS`] watchers,
-//! and a shard at most [`MAX_WATCHES`] watches, or more if there are few shards. At the shard's limit, sessions that watch more users
-//! are evicted for those that watch fewer, and a watch that does not fit is retried at the next
-//! refresh. Beyond [`MAX_LAST_SEEN`] offline users, the oldest last-seen times leave the memory.
+//! Bounds: the session's limit bounds its subscriptions. A user has at most [`MAX_WATCHERS`] watchers, and a shard at
+//! most [`MAX_WATCHES`] watches, or more if there are few shards. At the shard's limit, sessions that watch more users
+//! are evicted for those that watch fewer, and a watch that does not fit is retried at the next refresh. Beyond
+//! [`MAX_LAST_SEEN`] offline users, the oldest last-seen times leave the memory.
 //!
 //! Messages between shards may be lost. Once a minute, the subscriber's shard therefore sends each watched shard a
 //! checksum of its watches there and of their states. It sends the watches again only if that shard has another one.
@@ -30,9 +30,9 @@ use chat_proto::{
 
 use crate::pace::Pace;
 
-/// Sessions that watch one user.
+/// The most sessions that watch one user.
 pub(crate) const MAX_WATCHERS: usize = 10_000;
-/// Watched (session, user) pairs of a shard.
+/// The most watched (session, user) pairs in a shard, apart from `extra_watches`.
 pub(crate) const MAX_WATCHES: usize = 1_000_000;
 /// The most offline users whose last-seen time is kept.
 pub(crate) const MAX_LAST_SEEN: usize = 100_000;
@@ -41,12 +41,12 @@ pub(crate) const REFRESH_MS: u64 = 60_000;
 /// The time after which a watcher without a refresh is dropped.
 const FORGET_MS: u64 = 3 * REFRESH_MS;
 
-/// Where changes of a watched user go.
+/// A session that receives the changes of a watched user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Watcher {
     /// The session that subscribed.
     pub session: SessionId,
-    /// The shard where it is attached.
+    /// The shard at which the session is attached.
     pub shard: ShardId,
 }
 
@@ -74,14 +74,14 @@ pub(crate) struct Present {
     gone: BTreeSet<(u64, UserId)>,
     watched: BTreeMap<UserId, Watched>,
     watches: BTreeMap<SessionId, Watches>,
-    /// The same sessions, by the shard where they are attached.
+    /// The watching sessions, by the shard at which they are attached.
     by_shard: BTreeSet<(ShardId, SessionId)>,
     /// How many users each session watches here.
     by_size: BTreeSet<(usize, SessionId)>,
     pairs: usize,
-    /// The watches that it takes beyond [`MAX_WATCHES`].
+    /// The number of watches that the shard accepts beyond [`MAX_WATCHES`].
     extra_watches: usize,
-    /// Users whose watchers are to be told, the next first.
+    /// The users with an unsent change, in the order in which their watchers are told.
     changed: BTreeSet<(u64, UserId)>,
     flush_due_ms: Option<u64>,
 }
@@ -95,7 +95,7 @@ impl Present {
         self.extra_watches = watches.saturating_sub(MAX_WATCHES);
     }
 
-    /// A session of a user began. `tell_ms` is when its watchers hear of it.
+    /// Records that a session of a user has begun. If it is the first, the watchers are told at `tell_ms`.
     pub(crate) fn came(&mut self, user: UserId, tell_ms: u64) {
         let sessions = self.online.entry(user).or_default();
         *sessions += 1;
@@ -111,7 +111,7 @@ impl Present {
         }
     }
 
-    /// A session of a user ended.
+    /// Records that a session of a user has ended. If it was the last, the watchers are told at `tell_ms`.
     pub(crate) fn went(&mut self, user: UserId, unix_ms: u64, tell_ms: u64) {
         let Some(sessions) = self.online.get_mut(&user) else {
             return;
@@ -170,7 +170,7 @@ impl Present {
         self.change(user, tell_ms);
     }
 
-    /// A user as watchers see it.
+    /// A user's presence as watchers see it.
     #[must_use]
     pub(crate) fn of(&self, user: UserId, unix_ms: u64) -> frame::Presence {
         let online = self.online.contains_key(&user);
@@ -182,7 +182,7 @@ impl Present {
         }
     }
 
-    /// A session watches these users, and none of those before.
+    /// Replaces the users that a session watches.
     pub(crate) fn watch(&mut self, now_ms: u64, watcher: Watcher, users: Vec<UserId>) {
         self.forget(watcher.session);
         self.make_room(users.len(), users.len());
@@ -208,7 +208,7 @@ impl Present {
         }
     }
 
-    /// A session watches one user more.
+    /// Adds one user to those that a session watches.
     pub(crate) fn watch_also(&mut self, now_ms: u64, watcher: Watcher, user: UserId) {
         let mut users = self.take(watcher.session);
         self.make_room(1, users.len() + 1);
@@ -288,7 +288,7 @@ impl Present {
         }
     }
 
-    /// A session watches nobody any more.
+    /// Removes all watches of a session.
     pub(crate) fn forget(&mut self, session: SessionId) {
         for user in self.take(session) {
             self.pairs -= 1;
@@ -304,7 +304,7 @@ impl Present {
         }
     }
 
-    /// Watched (session, user) pairs.
+    /// The number of watched (session, user) pairs.
     #[must_use]
     #[cfg(test)]
     pub(crate) const fn pairs(&self) -> usize {
@@ -386,7 +386,7 @@ const fn state(online: bool) -> PresenceState {
 /// What a session knows about one user in its subscription.
 #[derive(Clone, Copy, Debug)]
 struct Known {
-    /// That user's shard.
+    /// The shard of the watched user.
     shard: ShardId,
     /// Whether that user has written to the session's user. Only then is the user watched and shown.
     has_written: bool,
@@ -466,7 +466,7 @@ impl Subscriptions {
             })
     }
 
-    /// Whom a session watches.
+    /// The users that a session watches.
     pub(crate) fn watched(&self, session: SessionId) -> impl Iterator<Item = UserId> + '_ {
         let users = self.sessions.get(&session).into_iter().flatten();
         users
@@ -667,7 +667,7 @@ mod tests {
             }
             signals += told.iter().map(|(_, of)| of.len()).sum::<usize>();
         }
-        // What was saved up, a second's worth, and one change that began before the end.
+        // The total is the saved-up burst, one second of the rate, and one change that began before the end.
         assert!((39_000..=41_001).contains(&signals), "{signals}");
     }
 
