@@ -18,7 +18,7 @@ pub(crate) fn id_of(text: &str) -> Option<u64> {
     u64::from_str_radix(id, 16).ok()
 }
 
-/// What is stored of a key. Comparing the result takes constant time.
+/// The hash that is stored for a key. Comparing the result takes constant time.
 pub(crate) fn hash(text: &str) -> blake3::Hash {
     blake3::hash(text.as_bytes())
 }

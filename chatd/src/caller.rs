@@ -53,7 +53,7 @@ tokio::task_local! {
 pub(crate) struct Caller {
     sessions: Arc<Sessions>,
     pub(crate) shards: Shards,
-    /// The map whose shards are meant, unless it is always the newest.
+    /// The pinned shard map, or `None` if the handle always uses the newest.
     pinned: Option<Arc<ShardMap>>,
 }
 
@@ -79,7 +79,7 @@ impl Caller {
         }
     }
 
-    /// The map that gives the shard in a call its meaning.
+    /// The map to which the shard ids in calls refer.
     pub(crate) fn map(&self) -> Arc<ShardMap> {
         self.pinned.clone().unwrap_or_else(|| self.shards.map())
     }
@@ -237,7 +237,7 @@ impl Caller {
         );
     }
 
-    /// Each attempt has a mailbox of its own, so a late answer to an earlier one is dropped.
+    /// Makes one attempt. Each has a mailbox of its own, so a late answer to an earlier one is dropped.
     async fn attempt(
         &self,
         build: impl Fn(Origin) -> Result<ToShard, Refusal>,

@@ -1,4 +1,4 @@
-//! Has the shards that this node leads list the users and groups from before feature level 4.
+//! Backfills the directory of each shard that this node leads with the users and groups from before feature level 4.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,7 +16,7 @@ const REFRESH: Duration = Duration::from_millis(500);
 /// The pause between two steps, which leaves the shard threads time for clients.
 const STEP_PAUSE: Duration = Duration::from_millis(5);
 
-/// Runs one step at a time on this node. A shard that is complete stays so.
+/// Backfills the shards that are led here, one step at a time. A shard that is complete is not visited again.
 pub(crate) async fn backfill(caller: Caller) {
     let mut done = BTreeSet::new();
     loop {

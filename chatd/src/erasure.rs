@@ -51,9 +51,9 @@ const ERASURES: usize = 16;
 #[derive(Clone)]
 pub(crate) struct Eraser {
     pub caller: Caller,
-    /// It is `None` on a standalone node.
+    /// The cluster membership, or `None` on a standalone node.
     pub membership: Option<Arc<Membership>>,
-    /// It is `None` during a restore, which only hides data.
+    /// The media service, or `None` during a restore, which only hides data.
     pub media: Option<Arc<Media>>,
     /// The setting `erase.deadline_s`.
     pub deadline: Duration,
@@ -136,7 +136,7 @@ async fn found(caller: &Caller, shard: ShardId, call: Call) -> Result<Found, Ref
 }
 
 impl Eraser {
-    /// A procedure needs a pinned caller, so that it fails instead of reaching only half of the doubled shards.
+    /// Swaps the caller. A procedure needs a pinned one, to fail instead of reaching only half of the doubled shards.
     fn with_caller(&self, caller: Caller) -> Self {
         Self {
             caller,

@@ -39,7 +39,7 @@ pub(crate) struct Needs {
     pub log_files: u64,
     /// Segments that are read without a memory map, and those that a flush writes.
     pub segments: u64,
-    /// Sockets that listen.
+    /// Listening sockets.
     pub listeners: u64,
     /// Connections of the admin port.
     pub admin: u64,
@@ -94,7 +94,7 @@ pub(crate) fn raise_limit() -> Option<u64> {
     }
 }
 
-/// Fills the reserve as far as it goes.
+/// Refills the reserve with as many file descriptors as can be opened.
 pub(crate) fn refill() {
     let mut held = held();
     while held.len() < RESERVE {
@@ -111,7 +111,7 @@ pub(crate) fn exhausted() -> u64 {
     EXHAUSTED.load(Ordering::Relaxed)
 }
 
-/// Counts and logs such a failure, here or in the storage engine, which has its own reserve.
+/// Counts and logs a lack of file descriptors, here or in the storage engine, which has its own reserve.
 pub(crate) fn report(error: &io::Error) {
     EXHAUSTED.fetch_add(1, Ordering::Relaxed);
     tracing::warn!(%error, "only the reserve of file descriptors is left: \
@@ -189,7 +189,7 @@ mod tests {
             Err(Errno::ACCESS.into())
         });
         assert_eq!((refused.is_err(), tries.get()), (true, 1));
-        // An empty reserve is no endless loop.
+        // An empty reserve must not cause an endless loop.
         held().clear();
         tries.set(0);
         let refused: io::Result<()> = retry(|| {

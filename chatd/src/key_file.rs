@@ -7,7 +7,7 @@ use rustls_pki_types::PrivateKeyDer;
 
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The start of a file, which is longer than any key.
+/// Reads at most `MAX_BYTES` of a file, which is more than any key needs.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?

@@ -102,7 +102,7 @@ where
     tracing::subscriber::with_default(logs.finish(), emit);
 }
 
-/// Only a constant message is logged, because a formatted one may quote a client's data.
+/// Logs a panic. Only a constant message is included, because a formatted one may quote a client's data.
 fn report_panic(info: &PanicHookInfo<'_>) {
     let at = info.location().map(ToString::to_string);
     let text = info.payload().downcast_ref::<&'static str>().copied();

@@ -34,7 +34,7 @@ const ENDED: usize = 65_536;
 #[derive(Default)]
 struct Backlog {
     bytes: usize,
-    /// One of the clients has read recently.
+    /// Whether one of the clients has read recently.
     reads: bool,
     mailboxes: Vec<Arc<Mailbox>>,
 }
@@ -148,7 +148,7 @@ impl Sessions {
         }
     }
 
-    /// A session's mailbox, if it lives.
+    /// A session's mailbox, if the session is open.
     pub fn mailbox(&self, session: SessionId) -> Option<Arc<Mailbox>> {
         let of_client = self.stripe(session).get(&session).cloned();
         of_client.or_else(|| lock(&self.calls).get(&session).cloned())
@@ -221,19 +221,19 @@ impl Sessions {
         all.into_iter().map(|(_, session)| session).collect()
     }
 
-    /// Live sessions.
+    /// The number of open sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.stripes.iter().map(|stripe| lock(stripe).len()).sum()
     }
 
-    /// Whether no session lives.
+    /// Whether no session is open.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.stripes.iter().all(|stripe| lock(stripe).is_empty())
     }
 
-    /// Bytes that wait in all mailboxes.
+    /// The bytes that wait in all mailboxes.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         self.total.load(Ordering::Relaxed)

@@ -143,7 +143,7 @@ fn refuse(format: LogFormat, message: &str, code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// The reasons are plain lines in every log format, because callers show them to people.
+/// Checks the settings. The reasons are plain lines in every log format, because callers show them to people.
 fn check_config(sources: &Sources, level: Option<u32>) -> ExitCode {
     let mut problems = match settings::load(sources) {
         Ok(settings) => server::check::problems(&settings),

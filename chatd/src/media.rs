@@ -67,9 +67,9 @@ pub(crate) struct Media {
     caller: Caller,
     pub(crate) ownership: Arc<Ownership>,
     metrics: Arc<Metrics>,
-    /// It is `None` if the node stores no files.
+    /// The file store, or `None` if the node stores no files.
     store: Option<Store>,
-    /// What precedes the path of a stable address. It may be empty.
+    /// The prefix before the path of a stable address. It may be empty.
     public_url: String,
     file_bytes: u64,
     quota_bytes: u64,
@@ -134,7 +134,7 @@ impl Media {
         self.store.as_ref().ok_or_else(off)
     }
 
-    /// Refuses an upload of a copy into its source's store.
+    /// Refuses an upload if this cluster is a restored copy and the store belongs to its source.
     async fn check_writable(&self) -> Result<(), Refusal> {
         let is_read_only = self
             .ownership

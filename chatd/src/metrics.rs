@@ -94,18 +94,18 @@ metrics! {
         pub(crate) replication: replication::Replication;
         pub(crate) storage: storage::Storage;
         pub(crate) memory: memory::Memory;
-        /// Of the server API, webhooks and push notifications.
+        /// The metrics of the server API, webhooks and push notifications.
         pub(crate) apps: apps::AppMetrics;
-        /// Push-to-talk.
+        /// The metrics of push-to-talk.
         pub(crate) voice: voice::VoiceMetrics;
         pub(crate) media: media::MediaMetrics;
         /// The quality of the ranking models.
         pub(crate) ranking: ranking::RankingMetrics;
-        /// Of the segment scrub and of repairs.
+        /// The metrics of the segment scrub and of repairs.
         pub(crate) scrub: scrub::ScrubMetrics;
-        /// Of online backups.
+        /// The metrics of online backups.
         pub(crate) backups: backups::BackupMetrics;
-        /// Of replicas that move between nodes.
+        /// The metrics of replicas that move between nodes.
         pub(crate) moves: moves::MoveMetrics;
         pub(crate) split: split::SplitMetrics;
         pub connections: Family<Transport, Gauge> => "connections", "Open client connections";
@@ -157,14 +157,14 @@ metrics! {
 /// The label of a shard thread.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct Thread {
-    /// From 0.
+    /// The index of the thread, from 0.
     pub thread: u32,
 }
 
 /// The label of another node.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct Peer {
-    /// In hexadecimal.
+    /// The node ID, in hexadecimal.
     pub node: String,
 }
 
@@ -187,14 +187,14 @@ pub struct Closed {
 /// A reason from a fixed set.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct Reason {
-    /// As `docs/reference/configuration.md` and the log name it.
+    /// The reason, as `docs/reference/configuration.md` and the log name it.
     pub reason: &'static str,
 }
 
 /// The version of chatd.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct Version {
-    /// As `chatd --version` prints it.
+    /// The version, as `chatd --version` prints it.
     pub version: &'static str,
 }
 
@@ -262,7 +262,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// All at zero.
+    /// Creates the metrics, all at zero.
     #[must_use]
     pub fn new() -> Self {
         let mut catalog = Catalog::new();
@@ -276,7 +276,7 @@ impl Metrics {
         metrics
     }
 
-    /// The text that Prometheus reads.
+    /// Encodes all metrics as the text that Prometheus reads.
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
@@ -300,7 +300,7 @@ pub struct Histogram(std::sync::Arc<Buckets>);
 struct Buckets {
     bounds: &'static [f64],
     counts: Box<[AtomicU64]>,
-    /// In millionths, so that it can be added to atomically.
+    /// The sum of all observations in millionths, so that it can be added to atomically.
     sum_millionths: AtomicU64,
 }
 
@@ -314,12 +314,12 @@ impl Histogram {
         }))
     }
 
-    /// One observation.
+    /// Records one observation.
     pub fn observe(&self, value: f64) {
         self.observe_many(value, 1);
     }
 
-    /// The same value, several times.
+    /// Records the same value several times.
     pub fn observe_many(&self, value: f64, times: u64) {
         let at = self.0.bounds.partition_point(|bound| *bound < value);
         self.0.counts[at].fetch_add(times, Ordering::Relaxed);
@@ -334,7 +334,7 @@ impl Histogram {
             .fetch_add(millionths.saturating_mul(times), Ordering::Relaxed);
     }
 
-    /// How many observations there were.
+    /// The number of observations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0

@@ -72,7 +72,7 @@ impl OverloadSignal {
     /// All signals.
     pub(crate) const ALL: [Self; 3] = [Self::Memory, Self::Log, Self::Queue];
 
-    /// Its name in logs and metrics.
+    /// The signal's name in logs and metrics.
     #[must_use]
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -161,7 +161,7 @@ pub(crate) enum Action {
     Close(SessionId),
 }
 
-/// The maximum number of disconnected users whose weight is kept. The heaviest are kept.
+/// The maximum number of disconnected users whose weight is kept. The highest weights are kept.
 const LEFT: usize = 1_024;
 
 /// The state of load shedding: the level of each signal, and the weights of users and peers.

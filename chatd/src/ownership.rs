@@ -42,7 +42,7 @@ use crate::{
 const FILE: &str = "PROVENANCE";
 const FILE_BYTES: u64 = 4_096;
 
-/// Why a copy runs no backup job.
+/// The reason why a restored copy runs no backup job.
 pub(crate) const READ_ONLY: &str = "this cluster is a copy, and `backup.url` belongs to another cluster: give it an \
     empty location of its own, or if it replaces its source, run `chatctl cluster promote`";
 
@@ -78,7 +78,7 @@ pub(crate) fn receiver_digest(url: &str) -> u64 {
 /// The other clusters in this one's locations.
 #[derive(Default)]
 pub(crate) struct Neighbours {
-    /// Those that have backups in `backup.url`, and are no ancestors.
+    /// The clusters that have backups in `backup.url` and are not ancestors of this one.
     pub with_backups: Vec<u64>,
     /// The union of [`Access::shared_with`] over the locations that this cluster writes to.
     pub shared_with: BTreeSet<u64>,
@@ -88,10 +88,10 @@ pub(crate) struct Neighbours {
 pub(crate) struct Ownership {
     pub mode: RestoreMode,
     pub backups: Option<Location>,
-    /// It is `None` for the folder in a standalone node's data directory, which nobody shares.
+    /// The media location, or `None` for the folder in a standalone node's data directory, which nobody shares.
     pub media: Option<Location>,
     pub neighbours: ArcSwap<Neighbours>,
-    /// It is set when `neighbours` has its first value.
+    /// Set once `neighbours` has its first value.
     surveyed: SetOnce<()>,
     source: Option<Location>,
     folder: PrivateDir,
@@ -101,7 +101,7 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
-    /// It sends no request.
+    /// Builds the state from the settings and the data directory, without sending any request.
     pub(crate) fn open(settings: &Settings) -> Result<Self> {
         let (folder, lease_s) = (PrivateDir::open(&settings.data)?, settings.backup.lease_s);
         let uncommitted = folder
@@ -171,7 +171,7 @@ impl Ownership {
         Ok(standing)
     }
 
-    /// The last known standing. While a node runs, its cluster's role only gains rights, so an old one is safe.
+    /// The last known identity and role. While a node runs, the role only gains rights, so an old one is safe.
     pub(crate) async fn standing(&self, caller: &Caller) -> Result<Arc<Standing>, Refusal> {
         match self.standing.load_full() {
             Some(standing) => Ok(standing),
@@ -191,7 +191,7 @@ impl Ownership {
         }
     }
 
-    /// Like [`Self::access`], but only a copy sends a request for it.
+    /// Like [`Self::access`], but sends a request only if the cluster is a restored copy.
     pub(crate) async fn is_read_only(
         &self,
         location: Option<&Location>,

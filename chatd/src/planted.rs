@@ -30,7 +30,7 @@ pub(crate) fn thread(role: impl Display) {
 }
 
 /// The injection point at which log entries are applied. A replay applies several as one batch, and
-/// passes only the last position.
+/// passes only the last log index.
 #[inline]
 pub(crate) fn apply(shard: ShardId, position: u64) {
     #[cfg(debug_assertions)]

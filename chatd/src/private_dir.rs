@@ -31,7 +31,7 @@ const OTHERS: Mode = Mode::RWXG.union(Mode::RWXO);
 /// Why a directory or a file in it cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PrivateDirError {
-    /// Another user owns it.
+    /// Another user owns the file or directory.
     #[error(
         "{path} belongs to user {owner}, and this process is user {user}: change its owner, or, if \
          it is the root of a volume, use a directory inside it ({path}/chatd), which chatd will \
@@ -45,7 +45,7 @@ pub enum PrivateDirError {
         /// The uid of this process.
         user: u32,
     },
-    /// It is a symbolic link or has the wrong file type.
+    /// The path is a symbolic link or has the wrong file type.
     #[error(
         "{path} is a symbolic link or a special file, and the data directory may hold only regular \
          files: replace it with the file itself"
@@ -57,7 +57,7 @@ pub enum PrivateDirError {
     /// A system call failed.
     #[error("{path}: {error}")]
     Io {
-        /// The file or folder.
+        /// The path of the file or directory.
         path: String,
         /// The error of the system call.
         error: io::Error,
@@ -118,7 +118,7 @@ impl PrivateDir {
         &self.path
     }
 
-    /// Opens a file in it for reading and writing, and makes it if it is missing.
+    /// Opens a file in the directory for reading and writing, and creates it if it is missing.
     pub fn open_or_create(&self, name: &str) -> Result<File, PrivateDirError> {
         self.file(name, OFlags::RDWR | OFlags::CREATE)
     }

@@ -43,7 +43,7 @@ const ATTEMPTS: u64 = 8;
 pub(crate) struct Trainer {
     caller: Caller,
     metrics: Arc<Metrics>,
-    /// As last read. They stay in use while shard 0 has no leader.
+    /// The models as last read. They stay in use while shard 0 has no leader.
     models: Vec<RankingModel>,
     /// The shards that may have policies from this node, and so must be told when the last one is off.
     told: BTreeSet<ShardId>,

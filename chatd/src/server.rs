@@ -87,7 +87,7 @@ const DRAIN_STEP: Duration = Duration::from_millis(20);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How often start-up checks whether all shards serve.
 const READY_STEP: Duration = Duration::from_millis(200);
-/// Segment files that a flush and a sweep have open at once.
+/// The most segment files that a flush and a sweep have open at once.
 const FLUSH_FILES: u64 = 32;
 
 /// The parts of a running node.
@@ -95,7 +95,7 @@ struct Node {
     admin: Arc<Admin>,
     sessions: Arc<Sessions>,
     shards: Shards,
-    /// It is `None` on a standalone node.
+    /// The cluster membership, or `None` on a standalone node.
     membership: Option<Arc<Membership>>,
     listeners: Vec<Listeners>,
     join: Join,
@@ -442,7 +442,7 @@ fn caps(settings: &Settings, connections: usize, tcp: usize) -> Caps {
     }
 }
 
-/// The certificate that settings name, or the one of `dev`.
+/// The certificate that the settings name, or the one for `dev`.
 fn certificate(settings: &Settings, data: &PrivateDir) -> Result<Option<Arc<Certificate>>> {
     let files = match (&settings.tls.certificate, &settings.tls.key) {
         (Some(certificate), Some(key)) => Files {

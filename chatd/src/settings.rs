@@ -25,7 +25,7 @@ pub use value::{LogFormat, Loss, RestoreMode};
 use table::{Row, TABLE};
 use value::Raw;
 
-/// Prefix of variables.
+/// The prefix of the environment variables.
 const PREFIX: &str = "CHATD_";
 /// The variable that names the file; `--config` does the same.
 pub const CONFIG_VARIABLE: &str = "CHATD_CONFIG";
@@ -54,9 +54,9 @@ pub enum Problem {
     /// The file cannot be read.
     #[error("the settings file {path} cannot be read: {error}")]
     Unreadable {
-        /// The file of settings.
+        /// The path of the settings file.
         path: String,
-        /// What kept it from being read.
+        /// Why the file cannot be read.
         error: String,
     },
     /// The file is not valid YAML or has the wrong structure.
@@ -64,37 +64,37 @@ pub enum Problem {
     Shape {
         /// The file, and its line if that is known.
         origin: Origin,
-        /// What the parser says.
+        /// The parser's error message.
         error: String,
     },
     /// A key that does not exist.
     #[error("{origin}: there is no setting `{key}`{}", nearest.map_or_else(String::new, |n| format!("; did you mean `{n}`?")))]
     Unknown {
-        /// The file, variable or option that names it.
+        /// The file, variable or option that names the key.
         origin: Origin,
-        /// As it was written.
+        /// The key as it was written.
         key: String,
-        /// The known key that is most like it.
+        /// The most similar known key.
         nearest: Option<&'static str>,
     },
     /// A key that is set twice.
     #[error("{origin}: `{key}` was set before, in line {before}: keep one of them")]
     Duplicate {
-        /// The second place that names it.
+        /// The second place that sets the key.
         origin: Origin,
         /// The duplicated key.
         key: String,
-        /// The line of the first.
+        /// The line on which the key was first set.
         before: usize,
     },
     /// A value that is invalid for its setting.
     #[error("{origin}: `{key}` is {given}, but must be {wanted}")]
     Value {
-        /// The file, variable or option that says it.
+        /// The file, variable or option that gives the value.
         origin: Origin,
         /// The setting that does not take the value.
         key: &'static str,
-        /// What was given.
+        /// The value that was given.
         given: String,
         /// A description of the valid values.
         wanted: String,
@@ -107,18 +107,18 @@ pub enum Problem {
 /// Where a value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The file of settings.
+    /// The settings file.
     File {
-        /// Where the file was read.
+        /// The path of the file.
         path: String,
         /// The line, from 1, if it could be found.
         line: Option<usize>,
     },
-    /// A variable.
+    /// An environment variable.
     Environment(String),
-    /// A flag.
+    /// A command-line flag.
     Flag(String),
-    /// Nobody has set it: the default of the table.
+    /// No source sets the value, so the table's default applies.
     Default,
 }
 
@@ -146,9 +146,9 @@ struct Given(BTreeMap<&'static str, (Raw, Origin)>);
 pub struct Sources {
     /// The file, if there is one.
     pub file: Option<PathBuf>,
-    /// Variables of the environment.
+    /// The environment variables, as (name, value).
     pub environment: Vec<(String, String)>,
-    /// (key, value, the flag as it was typed).
+    /// The command-line flags, as (key, value, the flag as it was typed).
     pub flags: Vec<(String, String, String)>,
 }
 
@@ -227,7 +227,7 @@ impl Given {
         }
     }
 
-    /// A variable that matches no setting is ignored here. [`unknown_variables`] lists those.
+    /// Sets a value from a variable. One that matches no setting is ignored, and [`unknown_variables`] lists it.
     fn put_variable(&mut self, name: &str, text: &str) {
         if !name.starts_with(PREFIX) || name == CONFIG_VARIABLE {
             return;

@@ -325,7 +325,7 @@ impl Shards {
         self.change_standby(|standby| standby.drained = drained);
     }
 
-    /// From now on, other nodes that ask learn that this one shuts down.
+    /// Makes this node report its shutdown to the peers that ask for its status.
     pub(crate) fn announce_shutdown(&self) {
         self.standby().stopping = true;
     }
@@ -358,7 +358,7 @@ impl Shards {
         self.shared.offer(thread, ToWorker::Host(event)).is_ok()
     }
 
-    /// How many threads own shards.
+    /// The number of shard threads.
     pub(crate) fn threads(&self) -> usize {
         self.shared.threads()
     }

@@ -101,7 +101,7 @@ impl Doing {
             Role::Pool => 3 << 4,
             Role::Reader(number) => u64::from(number) << 8 | 4 << 4,
             Role::Transfer => 6 << 4,
-            // Nobody sends to these.
+            // No thread sends to these roles.
             Role::Merge | Role::Search(_) | Role::Start | Role::Task(_) => 5 << 4,
         };
         match self {
@@ -157,7 +157,7 @@ impl Beacon {
 /// The failure of an essential thread or task, which terminates the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// Which thread or task is gone.
+    /// The thread or task that has failed.
     pub role: Role,
     /// Where it panicked, as `file:line`; `None` if it returned.
     pub at: Option<String>,
@@ -221,7 +221,7 @@ pub struct Watchdog {
 /// The thread-local context: the current role, its beacon, and the watchdog that handles a panic.
 struct CurrentThread {
     role: Role,
-    /// None for a task, which shares its thread.
+    /// The thread's beacon, or `None` for a task, which shares its thread.
     beacon: Option<Arc<Beacon>>,
     watchdog: Arc<Watchdog>,
     panic_context: Arc<PanicContext>,

@@ -44,7 +44,7 @@ pub(crate) use notifier::Notifier;
 const REFRESH: Duration = Duration::from_millis(500);
 /// How often the queues are measured, and those of deleted endpoints are purged.
 const SURVEY: Duration = Duration::from_secs(5);
-/// Each of these reads can take a block of every segment, so hundreds at once would stall a shard thread.
+/// The most shards surveyed at once. Each read can take a block of every segment, so hundreds would stall a thread.
 const SURVEYED_AT_ONCE: usize = 32;
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two steps of claiming the push tokens of a shard.
@@ -94,7 +94,7 @@ impl Dispatcher {
             let targets = self.targets.load_full();
             for shard in self.led_shards() {
                 let push = || tokio::spawn(Arc::clone(&self).notify(shard));
-                // The devices of a copy are its source's.
+                // The devices in a restored copy belong to its source.
                 if !standing.provenance.role().acts_as_copy() {
                     lanes.entry((shard, PUSH_QUEUE)).or_insert_with(push);
                 }

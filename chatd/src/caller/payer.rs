@@ -41,7 +41,7 @@ pub(crate) struct Payer {
     key: OnceLock<(String, bool)>,
     began: Instant,
     has_written: AtomicBool,
-    /// Its slot among the waiting requests of its app, once it has asked for one.
+    /// The request's slot among the waiting requests of its app, once it has asked for one.
     slot: OnceLock<Option<Arc<()>>>,
 }
 
@@ -73,8 +73,8 @@ impl Payer {
         PAYER.try_with(set).unwrap_or_default();
     }
 
-    /// Runs steps of a batch that the app's limits can delay, but no longer refuse once the request has written. If they
-    /// were refused half way, each retry would pay for the first steps again and might never reach the last. The
+    /// Runs steps of a batch that the app's limits can delay, but no longer refuse once the request has written. If
+    /// they were refused half way, each retry would pay for the first steps again and might never reach the last. The
     /// request's deadline still applies.
     pub(crate) async fn as_one_item<F: Future>(steps: F) -> F::Output {
         IS_ONE_ITEM.scope((), steps).await
@@ -160,7 +160,7 @@ impl Bill {
         answer
     }
 
-    /// Settles the difference to the real cost.
+    /// Settles the difference between the charge and the actual cost.
     pub(super) fn settle(self, answer: &ToSession) {
         let (cost, backends, now_ms) = (
             self.price.with_answer(answer),

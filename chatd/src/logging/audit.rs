@@ -88,7 +88,7 @@ pub(crate) struct Entry {
     pub(crate) route: Option<String>,
     pub(crate) params: Map<String, Value>,
     status: Option<u16>,
-    /// The line is written only if the credential is refused.
+    /// Whether the line is written only if the credential is refused.
     #[serde(skip)]
     pub(crate) is_routine: bool,
 }
@@ -109,7 +109,7 @@ impl Detail {
 }
 
 impl Entry {
-    /// Returns `None` if no audit log is written.
+    /// Starts the line of a request. Returns `None` if no audit log is written.
     pub(crate) fn begin(api: &'static str, address: IpAddr, request: &Request) -> Option<Self> {
         QUEUE.get()?;
         Some(Self {

@@ -18,14 +18,14 @@ enum Job {
     Confirm(Sender<()>),
 }
 
-/// The sending end of such a thread.
+/// The sending end of the queue to the writer thread.
 pub(super) struct Queue {
     jobs: Sender<Job>,
     dropped: &'static Counter,
 }
 
 impl Queue {
-    /// `dropped` counts the lines that find the queue full or cannot be written.
+    /// Spawns the writer thread. `dropped` counts the lines that find the queue full or cannot be written.
     pub(super) fn start(
         dropped: &'static Counter,
         mut write: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,

@@ -45,7 +45,7 @@ impl Charge {
         charge
     }
 
-    /// Returns the gauge's new value.
+    /// Counts further bytes, and returns the gauge's new value.
     pub(crate) fn add(&mut self, bytes: usize) -> usize {
         let more = i64::try_from(bytes).unwrap_or(0);
         self.bytes += more;

@@ -7,7 +7,7 @@ use std::{
 
 use chat_admin::{Cause, Finding};
 
-/// By provider, what was found and the advice.
+/// The current problem of each provider, as the finding and the advice.
 #[derive(Debug, Default)]
 pub(crate) struct Problems(Mutex<BTreeMap<&'static str, (String, &'static str)>>);
 

@@ -8,9 +8,9 @@ use std::{
 
 use chat_admin::{Cause, Finding};
 
-/// Users choose Web Push services. A further one evicts the least recently used.
+/// The most services that are tracked, since users choose Web Push services. One more evicts the least recently used.
 const MAX_SERVICES: usize = 64;
-/// A service that has accepted a notification is reported after so many failures in a row.
+/// A service that has accepted a notification is reported after this many failures in a row.
 const MIN_FAILURES: u64 = 3;
 /// For how long a failure is reported.
 const REPORTED_MS: u64 = 3_600_000;

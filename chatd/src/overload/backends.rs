@@ -28,7 +28,7 @@ struct Backend {
     shed_until_ms: u64,
     /// When the app's rate limit last held a request up for long, or refused one.
     limited_ms: u64,
-    /// Each waiting request holds a clone.
+    /// Counts the waiting requests, each of which holds a clone.
     waiting: Arc<()>,
 }
 

@@ -29,7 +29,7 @@ fn machine_bytes(root: &Path) -> Option<u64> {
     Some(field(&read(&root.join("proc/meminfo")), "MemTotal:")? * 1_024)
 }
 
-/// `root` is the directory that holds `proc` and the cgroup mounts.
+/// The lowest of the machine's memory and the cgroup limits. `root` holds `proc` and the cgroup mounts.
 fn lowest_limit(root: &Path) -> Option<u64> {
     let cgroups = read(&root.join("proc/self/cgroup"));
     let mounts = read(&root.join("proc/self/mountinfo"));
@@ -51,7 +51,7 @@ fn lowest_limit(root: &Path) -> Option<u64> {
     limits.into_iter().min()
 }
 
-/// Without a limit, v2 says `max` and v1 a number far above any machine's memory.
+/// Reads a cgroup's limit. Without one, v2 says `max` and v1 a number far above any machine's memory.
 fn limit(directory: &Path, version: Version) -> Option<u64> {
     let number = |name| read(&directory.join(name)).trim().parse().ok();
     match version {
@@ -66,7 +66,7 @@ fn limit(directory: &Path, version: Version) -> Option<u64> {
     }
 }
 
-/// Lines of `/proc/self/cgroup` are `id:controllers:path`; v2 has no controllers there.
+/// Finds this process's cgroup. Lines of `/proc/self/cgroup` are `id:controllers:path`, without controllers in v2.
 fn own_cgroup(cgroups: &str, version: Version) -> Option<&Path> {
     cgroups.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
@@ -91,7 +91,7 @@ fn memory_mount(line: &str) -> Option<(Version, PathBuf, PathBuf)> {
     Some((version, paths.next()?, paths.next()?))
 }
 
-/// `mountinfo` writes these four characters in octal. Names of systemd units contain backslashes.
+/// Decodes the four characters that `mountinfo` writes in octal. Names of systemd units contain backslashes.
 fn unescape(path: &str) -> PathBuf {
     let escapes = [
         (r"\040", " "),
@@ -113,7 +113,7 @@ fn field(text: &str, name: &str) -> Option<u64> {
     rest.split_whitespace().next()?.parse().ok()
 }
 
-/// A file that is missing reads as empty. Other mounts may have names that are not UTF-8.
+/// Reads a file lossily, because other mounts may have names that are not UTF-8. A missing file reads as empty.
 fn read(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }

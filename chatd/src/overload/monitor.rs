@@ -25,10 +25,10 @@ const ARRIVING_PART: u64 = 8;
 
 /// From this percentage of the limit, a burst can use the rest within [`LOOK_MS`].
 const WATCHED_PERCENT: u64 = 50;
-/// From there on, the node checks its memory and returns what it has freed at this interval.
+/// From `WATCHED_PERCENT` on, the node checks its memory and returns what it has freed at this interval.
 const EXHAUSTION_CHECK_MS: u64 = 20;
 
-/// A shard that waits for memory is logged after the first of these times, which a flush may take, and then again.
+/// A shard that waits for memory is logged after this time, which a flush may take, and then at the interval below.
 const MISSING_LOGGED_MS: u64 = 5_000;
 const MISSING_REPEAT_MS: u64 = 60_000;
 
@@ -250,7 +250,7 @@ pub fn anonymous_bytes() -> io::Result<u64> {
 mod tests {
     use super::*;
 
-    /// The log had two lines a second of a node that was busy, for hours.
+    /// A busy node must not log two lines a second for hours.
     #[test]
     fn a_flapping_overload_signal_is_logged_once() {
         let mut told = Told::default();

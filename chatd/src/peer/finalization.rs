@@ -40,7 +40,7 @@ pub(crate) struct DirectoryLevel {
 }
 
 impl DirectoryLevel {
-    /// The level is 0 until it is loaded.
+    /// Creates the handle for a data directory. The level is 0 until it is loaded.
     pub(crate) fn new(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
@@ -163,7 +163,7 @@ pub(super) fn named(record: &ClusterConfig, name: &str) -> Result<NodeId, Refuse
     Err(refused(StatusCode::BAD_REQUEST, text))
 }
 
-/// Finalizing without a quorum would give up the rollback and gain nothing.
+/// Fails unless every shard keeps a quorum. Finalizing without one would give up the rollback and gain nothing.
 fn check_quorums(record: &ClusterConfig, down: &BTreeSet<u64>) -> Result<(), Refused> {
     let lacking = record.topology().shards.iter().position(|shard| {
         let voters = &shard.reported.voters;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::shards::Shards;
 
-/// Stays below the admin port's request timeout.
+/// The timeout of a change. It stays below the admin port's request timeout.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 

@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 use super::{Shards, shared::ToThread};
 
 impl Shards {
-    /// The open cuts of the shards that are led here. A thread that is too busy has none.
+    /// The open cuts of the shards that are led here. Those of a thread that is too busy to answer are left out.
     pub(crate) async fn open_cuts(&self) -> Vec<OpenCut> {
         let shared = self.shared.clone();
         let asked = spawn_blocking(move || {

@@ -152,7 +152,7 @@ impl FlushThread {
     }
 }
 
-/// Delivers what the flusher or the merger has said. It returns false if the thread must end.
+/// Delivers the outputs of the flusher or the merger. Returns false if the thread must exit.
 pub(super) fn carry(outputs: &mut Vec<FromFlusher>, shared: &Shared, log: &Sender<ToLog>) -> bool {
     let mut goes_on = true;
     for outputs in outputs.drain(..) {

@@ -77,7 +77,7 @@ impl QueueAge {
 mod tests {
     use super::*;
 
-    /// While a thread had no time to answer, its queue was taken for a new one.
+    /// While a thread has no time to answer, its queue must not be mistaken for a new one.
     #[test]
     fn a_thread_that_does_not_answer_is_waited_for_ever_longer() {
         let queue = QueueAge::default();

@@ -42,7 +42,7 @@ impl Shards {
     }
 }
 
-/// The shard, position and level in the name of a segment file, finished or not.
+/// The shard, log index and level in the name of a segment file, finished or not.
 fn run_of(name: &str) -> Option<(ShardId, u64, u8)> {
     let [shard, _replica, position, _part, level, ..] =
         name.split(['-', '.']).collect::<Vec<_>>()[..]

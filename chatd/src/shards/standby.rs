@@ -1,6 +1,6 @@
 //! The reasons for which this node leaves leadership to others or is about to stop.
 
-/// The peer heartbeat and the admin port each set their own fields.
+/// The reasons to decline leadership or to leave. The peer heartbeat and the admin port each set their own fields.
 #[derive(Debug, Default)]
 pub(super) struct Standby {
     /// The clock is wrong, or the node is partially partitioned.

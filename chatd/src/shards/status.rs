@@ -23,13 +23,13 @@ pub struct NodeStatus {
     pub node: String,
     /// The epoch of the shard map.
     pub epoch: u32,
-    /// The cluster's generation; 0 before a shard knows it.
+    /// The cluster's generation, or 0 until a shard knows it.
     pub generation: u32,
     /// All shards serve, and none is corrupt or stopped.
     pub ready: bool,
     /// Writes are refused because the disk is full.
     pub disk_full: bool,
-    /// Set when the node is ending because a write failed.
+    /// The reason, if the node is exiting because a write failed.
     pub failed: Option<String>,
     /// One report for each local replica, ordered by shard.
     pub shards: Vec<ShardReport>,
@@ -54,7 +54,7 @@ pub(super) struct Conditions {
 }
 
 impl NodeStatus {
-    /// `threads` has each shard thread's answer, or `None` if it did not answer.
+    /// Builds the status. `threads` has each shard thread's answer, or `None` if it did not answer.
     pub(super) fn new(
         node: NodeId,
         map: &ShardMap,

@@ -6,7 +6,7 @@ use crossbeam_channel::Sender;
 
 use super::{Shards, shared::ToThread};
 
-/// A layout takes a block of every segment, so a shard thread reads only so many between its other work.
+/// The most layouts that a shard thread reads between its other work, because each takes a block of every segment.
 const LAYOUTS_PER_REQUEST: usize = 32;
 
 impl Shards {
@@ -17,7 +17,7 @@ impl Shards {
         self.ask_replicas(ToThread::Layouts)
     }
 
-    /// The same for their footprints.
+    /// Like `storage`, but returns the footprint of each replica.
     pub(crate) fn footprints(&self) -> Option<Vec<(ShardId, Footprint)>> {
         self.ask_replicas(ToThread::Footprints)
     }

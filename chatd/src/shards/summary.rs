@@ -28,7 +28,7 @@ pub(crate) struct Summary {
     pub clock_ahead_ms: i64,
     /// The number of messages found missing since the node started.
     pub messages_lost: u64,
-    /// The nodes that it has no link to, and why, if it knows.
+    /// The nodes to which this node has no link, each with the reason if that is known.
     pub unlinked: BTreeMap<String, Option<String>>,
     /// The running replicas, by shard.
     pub replicas: BTreeMap<u16, ReplicaSummary>,
@@ -42,24 +42,24 @@ pub(crate) struct Summary {
     pub disk_total_bytes: u64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
-    /// The report on one of its corrupt segments.
+    /// The report on one of the node's corrupt segments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corrupt_segment: Option<String>,
-    /// One of its replicas that are down or have stopped.
+    /// One of the node's replicas that are down or have stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub down: Option<DownShard>,
     /// The setting `cluster.host`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Both addresses, if it advertises another one than the topology has.
+    /// Both addresses, if the node advertises another one than the topology has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_change: Option<String>,
-    /// A member reports it from feature level 5 on.
+    /// The node's limits on a split. A member reports them from feature level 5 on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split_limits: Option<SplitLimits>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub throttled: Vec<LoadSource>,
-    /// How much memory it needs, while a shard waits for that.
+    /// How much memory the node needs, while a shard waits for memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_memory: Option<String>,
 }

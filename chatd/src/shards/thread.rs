@@ -39,8 +39,8 @@ const STOP_AT_MOST_MS: u64 = 5_000;
 const HANDS_OVER_MS: u64 = 1_000;
 /// How long a stopping thread waits for flushes, which spare the next start a replay.
 const FLUSHES_MS: u64 = 2_500;
-/// Events taken before the shards are stepped: larger batches cost latency. Raft messages do not count,
-/// because they are cheap to take, and one round of heartbeats can have more.
+/// The most events taken before the shards are stepped, because larger batches cost latency. Raft messages do not
+/// count, because they are cheap to take, and one round of heartbeats can have more.
 const EVENTS_PER_PASS: usize = 1024;
 /// How often a thread without deadlines checks whether the node has failed.
 const LONGEST_WAIT_MS: u64 = 1_000;
@@ -60,7 +60,7 @@ pub(super) struct Thread {
     pub(super) outputs: Vec<FromWorker>,
     /// The host's counters as last added to the metrics.
     pub(super) counted: Counters,
-    /// When it was told to stop.
+    /// When the thread was told to stop.
     pub(super) stop_ms: Option<u64>,
 }
 
@@ -137,7 +137,7 @@ impl Thread {
         }
     }
 
-    /// Whether it was told to stop, and has nothing more to wait for.
+    /// Whether the thread was told to stop, and has nothing more to wait for.
     fn is_over(&self, now_ms: u64) -> bool {
         let Some(stop_ms) = self.stop_ms else {
             return false;
@@ -231,7 +231,7 @@ impl Thread {
         }
     }
 
-    /// One pass over the shards.
+    /// Runs one pass over the shards.
     pub(super) fn step(&mut self, now: Now) {
         let busy = self.shared.peers.busy();
         self.worker.host_mut().set_busy(busy);

@@ -35,9 +35,9 @@ const FILE: &str = "CLUSTER";
 const KEY: &str = "CLUSTER-KEY";
 /// An empty marker file that is never removed. [`has_voted`] explains it.
 const VOTED: &str = "VOTED";
-/// It holds the highest numbers of members, shards and replicas.
+/// The size limit of the file. It suffices for the highest numbers of members, shards and replicas.
 const FILE_BYTES: u64 = 16 * 1024 * 1024;
-/// Version 1 is still read. It has no names, and each node has a replica of every shard.
+/// The format before finalization. Version 1, which has no names and every shard on each node, is still read.
 const UNFINALIZED_VERSION: u32 = 2;
 /// From version 3 on, which adds the topology, the version is the data directory's feature level. A
 /// binary that does not support the level therefore refuses the file.
@@ -58,7 +58,7 @@ pub struct ClusterConfig {
     pub name: String,
     /// The number of shards at bootstrap, without the system shard. [`Self::topology`] has the current one.
     pub shards: u16,
-    /// How often those had doubled, in the cluster whose backup they come from.
+    /// How often the shards had doubled in the cluster whose backup they come from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doublings: Option<NonZeroU32>,
     /// The members at bootstrap. [`Self::members`] has the current ones.
@@ -70,7 +70,7 @@ pub struct ClusterConfig {
     /// The ID of the backup from which the members at bootstrap take their shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<String>,
-    /// Without it, the fields above give revision 0.
+    /// The cached topology. Without it, the fields above give revision 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topology: Option<Encoded<Topology>>,
 }
@@ -113,7 +113,7 @@ pub enum ClusterConfigError {
     Wrong {
         /// The path of the file.
         path: String,
-        /// What is wrong with it.
+        /// What is wrong with the configuration.
         reason: String,
     },
 }
@@ -261,7 +261,7 @@ impl ClusterConfig {
         }
     }
 
-    /// The same record in the version that stands for a feature level.
+    /// The same configuration in the version that stands for a feature level.
     pub(super) fn at_level(self, level: Level) -> Self {
         let version = level.0.max(UNFINALIZED_VERSION);
         Self { version, ..self }
@@ -277,7 +277,7 @@ impl ClusterConfig {
         initial(self) == initial(other)
     }
 
-    /// Stores the record. The data directory keeps its feature level if that is higher than the record's.
+    /// Stores the configuration. The data directory keeps its feature level if that is the higher one.
     pub(crate) fn write(&self, folder: &PrivateDir) -> Result<(), ClusterConfigError> {
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         match level(folder)? {
@@ -307,7 +307,7 @@ impl ClusterConfig {
     }
 
     /// # Errors
-    /// What is wrong with it.
+    /// What is wrong with the configuration.
     pub(in crate::peer) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let record: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         if !(1..=VERSION).contains(&record.version) {
@@ -389,7 +389,7 @@ impl ClusterConfig {
         found.map(|(_, member)| member)
     }
 
-    /// Pinned certificates are only in the initial configuration.
+    /// Builds the member for a registered node. Pinned certificates are only in the initial configuration.
     fn describe(&self, node: &RegisteredNode) -> Member {
         let description = |text: &String| (!text.is_empty()).then(|| text.clone());
         let initial = self.initial_member(NodeId(node.node));
@@ -504,7 +504,7 @@ impl ClusterConfig {
 mod tests {
     use super::*;
 
-    /// As the first build that knew clusters wrote it.
+    /// The file as the first build with clusters wrote it.
     const VERSION_1: &str = r#"{
       "version": 1, "cluster": 7, "shards": 2, "nodes": [
         {"node": "0000000000000001", "address": "127.0.0.1:7445", "certificate": "PEM"},
@@ -520,7 +520,7 @@ mod tests {
         assert_eq!(initial_voters.len(), 3);
         let placed: Vec<_> = initial_voters.iter().map(|shard| nodes(shard)).collect();
         assert_eq!(placed, [[1, 2], [2, 1], [1, 2]]);
-        // Votes stand in logs under these names.
+        // Raft logs hold votes under these replica IDs.
         assert_eq!(initial_voters[1][0].replica, 845_235_792_464_327_146);
     }
 

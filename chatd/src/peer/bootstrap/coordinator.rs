@@ -33,7 +33,7 @@ use crate::{
 pub(in crate::peer) enum Forwarded {
     /// The only form that a node without zone overrides understands.
     Nodes(Vec<String>),
-    /// Such a node refuses this form, so the zones are never silently dropped.
+    /// A node without zone overrides refuses this form, so the zones are never silently dropped.
     WithZones(BootstrapRequest),
 }
 

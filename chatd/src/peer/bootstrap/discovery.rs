@@ -63,7 +63,7 @@ pub struct NodeInfo {
     pub zone: Option<String>,
     /// The version of chatd.
     pub version: String,
-    /// The highest feature level that its program supports.
+    /// The highest feature level that the node's binary supports.
     #[serde(default)]
     pub supported_level: u32,
     /// The ID of the cluster that the node belongs to.
@@ -73,7 +73,7 @@ pub struct NodeInfo {
     /// The backup that the node's settings name for a restore, and its location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<String>,
-    /// The shards that the node's restore has found damaged, once it has downloaded the others.
+    /// The shards that the node's restore has found corrupt, once it has downloaded the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_shards: Option<BTreeSet<u16>>,
     /// Whether a peer has rejected the node's data directory as stale.
@@ -108,7 +108,7 @@ pub struct Discovery {
     /// The names in `cluster.join`.
     join: Vec<String>,
     resolver: Resolver,
-    /// What the file of addresses holds.
+    /// The content of the file ADDRESSES.
     saved: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
     known: Mutex<HashSet<IpAddr>>,
     /// The last connection error for each address.

@@ -53,7 +53,7 @@ pub struct Refused {
 /// This node's identity and cluster configuration.
 pub struct Membership {
     pub(super) folder: PrivateDir,
-    /// Its field `cluster` is set only for a standalone node's data, which can join no other cluster.
+    /// This node's description. `cluster` is set only for a standalone node's data, which can join no other cluster.
     pub(super) own: NodeInfo,
     certificates: Arc<Certificates>,
     discovery: Discovery,
@@ -68,7 +68,7 @@ pub struct Membership {
     /// See [`NodeInfo::lost_shards`].
     pub(crate) lost_shards: OnceLock<BTreeSet<u16>>,
     is_fenced: AtomicBool,
-    /// It is set before the node has links.
+    /// This node's limits on a split. They are set before the node has links.
     pub(crate) split_limits: OnceLock<SplitLimits>,
     /// Why no other node could read the uploaded files of this one, which is the only member.
     pub(crate) unshared_media: OnceLock<String>,
@@ -250,7 +250,7 @@ impl Membership {
         (at.elapsed() < CHILD_START_TIMEOUT).then_some(first)
     }
 
-    /// Whoever sees a topology also finds its members in the record.
+    /// Publishes the configuration before its topology, so that a reader of the topology finds its members there.
     fn publish(&self, record: ClusterConfig) {
         let topology = record.topology();
         self.record.send_replace(Some(Arc::new(record)));

@@ -131,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// Else those who are promised to the first would take themselves to be free.
+    /// Otherwise the nodes reserved for the first attempt would consider themselves free.
     #[test]
     fn an_attempt_that_waits_does_not_hide_the_one_under_way() {
         let reservations = Reservations::default();

@@ -42,7 +42,7 @@ struct Written(
     #[serde(default)] Option<u32>,
 );
 
-/// Protects an entry, because a corrupt one would fence a healthy node.
+/// The checksum of an entry. A corrupt entry would fence a healthy node.
 fn checksum(process: &Process) -> u32 {
     let numbers = [process.log_end, process.nonce, process.start].map(u64::to_le_bytes);
     let [a, b, c, d, ..] = *blake3::hash(numbers.as_flattened()).as_bytes();
@@ -213,7 +213,7 @@ mod tests {
         admit(&open(&folder, false), 2, 5, 0).unwrap();
     }
 
-    /// It voted, and messages that two of three nodes had acknowledged were gone without a word.
+    /// If such a node voted, messages that two of three nodes had acknowledged could be lost silently.
     #[test]
     fn a_node_with_a_stale_data_directory_is_refused() {
         let folder = tempfile::tempdir().unwrap();
@@ -229,7 +229,7 @@ mod tests {
             Some(Answer::Lost)
         );
         admit(&rollback_detector, 2, 6, 701).unwrap();
-        // It was written down before that, and a process that was heard may have written since it began.
+        // The file was written before that, and an accepted process may have written to its WAL since it started.
         let again = open(&folder, false);
         admit(&again, 1, 5, 0).unwrap();
         assert_eq!(admit(&again, 2, 6, 699).err(), Some(Answer::Lost));
@@ -238,7 +238,7 @@ mod tests {
         admit(&open(&folder, true), 3, 1, 1).expect("all nodes were put back");
     }
 
-    /// The two took the link from each other, and both voted.
+    /// Otherwise the two processes would take the link from each other, and both would vote.
     #[test]
     fn a_second_process_of_a_node_is_rejected_while_the_first_runs() {
         let folder = tempfile::tempdir().unwrap();
@@ -272,7 +272,7 @@ mod tests {
         );
     }
 
-    /// The others refused the node for good, and blamed its log.
+    /// Otherwise the peers would reject the node permanently, and blame its WAL.
     #[test]
     fn a_lost_count_of_starts_does_not_restart_silently() {
         let folder = tempfile::tempdir().unwrap();

@@ -111,8 +111,8 @@ mod tests {
         assert_eq!(ahead_of(&[700, 700, 700, -3]), -700);
     }
 
-    /// A clock was believed again as soon as one of the two others had ended, and one that was put right was wrong for as
-    /// long as what had been heard before was fresh.
+    /// A wrong clock must not be trusted again when one of the two other nodes exits. A corrected clock must count as
+    /// right at once, even while earlier samples are still fresh.
     #[test]
     fn what_all_agreed_on_holds_while_nobody_can_say() {
         let clocks = Clocks::default();
@@ -128,7 +128,7 @@ mod tests {
             assert_eq!(clocks.ahead_ms(at(mono_ms, 2 * HOUR_MS)), hour);
         }
         assert_eq!(clocks.ahead_ms(at(80_000, 2 * HOUR_MS)), hour);
-        // It is set.
+        // The local clock is corrected.
         assert_eq!(clocks.ahead_ms(at(80_001, HOUR_MS)), 0);
     }
 }

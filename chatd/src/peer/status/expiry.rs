@@ -23,7 +23,7 @@ pub(crate) struct ExpiryQuery {
 /// The answer of one replica. The greatest one is the most current.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub(crate) struct Expiry {
-    /// A replica that has missed an expiry is the largest, so this field is compared first.
+    /// This field is compared first, because a replica that has missed an expiry has the most bytes.
     pub expired_through: u64,
     /// What counts towards the size limit.
     pub counted_bytes: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Expiry {
 pub(crate) type Expiries = BTreeMap<u16, Expiry>;
 
 impl ExpiryQuery {
-    /// The answers of this node, or `None` if a shard thread is silent.
+    /// The answers of this node, or `None` if a shard thread is unresponsive.
     pub(crate) async fn here(&self, shards: &Shards) -> Option<Expiries> {
         let retention = Retention::new(
             self.limits.age_ms,

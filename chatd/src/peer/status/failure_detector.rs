@@ -13,7 +13,7 @@ use tokio::{
 
 /// The interval between a node's heartbeats.
 pub(in crate::peer) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
-/// A silent peer is declared down after this time, at about which Raft also gives up on a leader.
+/// An unresponsive peer is declared down after this time, at about which Raft also gives up on a leader.
 /// Requests that were forwarded to it are refused 300 ms later.
 const FAILURE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The first message takes longer, because it waits for the reverse connection and the start-up

@@ -19,7 +19,7 @@ use crate::{
     shards::{Shards, Summary},
 };
 
-/// A node that hangs must not keep an operator from seeing the others.
+/// The timeout for one node. A node that hangs must not keep an operator from seeing the others.
 pub(super) const WITHIN: Duration = Duration::from_secs(1);
 
 const NO_LINK: &str = "there is no link to it";
@@ -48,7 +48,7 @@ pub(crate) async fn peer_statuses(membership: &Membership, shards: &Shards) -> P
     join_all(asked).await.into_iter().collect()
 }
 
-/// This node's answer to such a query.
+/// This node's answer to a peer's status query.
 pub(in crate::peer) async fn summary(
     membership: &Membership,
     shards: &Shards,

@@ -46,7 +46,7 @@ pub(crate) async fn footprints(membership: &Membership, shards: &Shards) -> Foot
     join_all(asked).await.into_iter().collect()
 }
 
-/// This node's answer.
+/// The footprints of this node's replicas.
 pub(in crate::peer) async fn here(shards: &Shards) -> Answer {
     let shards = shards.clone();
     let asked = tokio::task::spawn_blocking(move || shards.footprints()).await;

@@ -122,7 +122,7 @@ mod tests {
             let is_partitioned = partition_detector.is_partitioned(now_ms, &[A, C], 3);
             assert_eq!(is_partitioned, now_ms >= GONE_MS, "{now_ms}");
         }
-        // It was there for a moment.
+        // The link to B was up for a moment, which restarts the grace period.
         assert!(!partition_detector.is_partitioned(GONE_MS, &[A, B, C], 3));
         assert!(!partition_detector.is_partitioned(GONE_MS, &[A, C], 3));
     }
@@ -149,7 +149,7 @@ mod tests {
         assert!(!partition_detector.is_partitioned(GONE_MS, &[A], 3));
     }
 
-    /// One node that only one other reached had two healthy ones give up all that they led.
+    /// A node that only one peer reaches must not make two healthy nodes give up their leaderships.
     #[test]
     fn a_node_that_few_reach_is_cut_off_itself() {
         let (partition_detector, d) = (PartitionDetector::default(), NodeId(4));
@@ -168,12 +168,12 @@ mod tests {
         }
     }
 
-    /// All their clients connected again and again, to nodes that could do nothing for them.
+    /// Otherwise clients would reconnect again and again to nodes that cannot serve them.
     #[test]
     fn who_has_lost_a_majority_sends_nobody_away_unless_it_may_be_elsewhere() {
         let partition_detector = PartitionDetector::default();
         assert!(!partition_detector.others_may_lead(&[A, B], 3));
-        // Both are silent: this node may be the one that is cut off.
+        // Both peers are unresponsive, so this node may be the partitioned one.
         assert!(partition_detector.others_may_lead(&[A], 3));
         partition_detector.tried(C, true);
         assert!(!partition_detector.others_may_lead(&[A], 3), "one is none");
@@ -182,7 +182,7 @@ mod tests {
         partition_detector.tried(B, false);
         partition_detector.tried(C, false);
         assert!(partition_detector.others_may_lead(&[A], 3));
-        // It reaches a majority, and not the one that leads.
+        // This node reaches a quorum, but not the leader.
         partition_detector.heard(0, C, vec![A, B, C]);
         assert!(!partition_detector.is_partitioned(0, &[A, C], 3));
         assert!(partition_detector.others_may_lead(&[A, C], 3));

@@ -39,7 +39,7 @@ pub(crate) async fn purge_nodes(
         .collect()
 }
 
-/// This node's answer.
+/// Advances the purge round on this node. An error says what is left to do.
 pub(in crate::peer) async fn here(shards: &Shards, round: u64) -> Result<(), String> {
     let shards = shards.clone();
     let asked = tokio::task::spawn_blocking(move || shards.purge(round)).await;

@@ -22,7 +22,7 @@ use crate::peer::bootstrap::{
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// It covers the peer's own queries at the old and the new address.
+/// The timeout of an announcement. It covers the peer's own queries at the old and the new address.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps this node's address in the topology.
@@ -75,7 +75,7 @@ async fn attempt(sync: &Arc<TopologySync>) -> Result<(), String> {
     }
 }
 
-/// Fails unless a member finds this node at its new address, and none misses it there.
+/// Announces the new address. Fails unless a member finds this node there, and none misses it there.
 async fn announce(membership: &Membership, own: &NodeInfo) -> Result<(), String> {
     let members = membership.members().into_iter();
     let others = members.filter(|(node, _)| *node != membership.node());

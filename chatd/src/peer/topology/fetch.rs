@@ -40,7 +40,7 @@ pub(super) fn at_each<T, F: Future<Output = Option<T>>>(
     answers.filter_map(std::future::ready)
 }
 
-/// Any node with a certificate of the cluster's CA is trusted, as it is for a bootstrap.
+/// Asks one address for its topology. Any node with a certificate of the cluster's CA is trusted, as for a bootstrap.
 async fn ask(membership: &Membership, address: SocketAddr) -> Option<Arc<Topology>> {
     let path = format!("/record/{}", membership.topology().revision);
     let tls = membership.certificates().current();

@@ -28,7 +28,7 @@ use crate::{
     shards::Shards,
 };
 
-/// Stays below the admin port's request timeout, together with the time for the local write.
+/// The timeout of a change. Together with the local write, it stays below the admin port's request timeout.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long the leader waits for a commit before it answers. It stays below the timeout between nodes.
 const LEADER_WAIT: Duration = Duration::from_secs(1);

@@ -31,7 +31,7 @@ use crate::{
 
 /// The most inputs that wait during a write. Further ones are dropped, because all are repeated.
 const MAX_INPUTS: usize = 1024;
-/// How often a node fetches the topology while it has no links to a majority of the members.
+/// How often a node fetches the topology while it has no links to a quorum of the members.
 const FETCH_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum time between fetches. The result of a fetch counts as current for as long.
 const FETCH_PAUSE: Duration = Duration::from_secs(1);

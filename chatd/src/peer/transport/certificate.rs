@@ -128,7 +128,7 @@ impl Credentials {
         self.verify_own().err().as_ref().map(explain)
     }
 
-    /// A node both accepts and opens connections, so its certificate must pass in both roles.
+    /// Verifies this node's certificate as both client and server, because a node accepts and opens connections.
     fn verify_own(&self) -> Result<(), Error> {
         let verifier = self.verifier()?;
         let chain = self.own.cert.split_first();
@@ -139,7 +139,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Any certificate of the CA belongs to a node. Which node it is, is checked after the handshake.
+    /// Builds a verifier that accepts any certificate of the CA. Which node it names is checked after the handshake.
     fn verifier(&self) -> Result<Verifier, Error> {
         let verifier = Verifier::new(self.authorities.clone());
         let verifier = verifier.map_err(|error| Error::General(format!("peer.ca: {error}")))?;
@@ -265,7 +265,7 @@ impl Certificates {
             return Ok(false);
         }
         let tls = usable(&new)?;
-        // Unlike an unknown CA, which is normal during a rotation, this never passes.
+        // An unknown CA is normal during a rotation, but a wrong purpose never goes away.
         if let Err(
             error @ Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }),
         ) = new.verify_own()

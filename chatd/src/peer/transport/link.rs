@@ -185,7 +185,7 @@ impl Links {
     async fn dial_members(self: Arc<Self>, watchdog: Arc<Watchdog>) {
         let (mut topology, mut dialled) = (self.membership.watch_topology(), BTreeSet::new());
         loop {
-            // The peers follow a topology before it is published, so the record may still lack one.
+            // The peers follow a topology before it is published, so the configuration may still lack a member.
             let others = self.peers.others();
             let members = others.filter_map(|node| Some((node, self.membership.member(node)?)));
             for (node, member) in members.filter(|(node, _)| dialled.insert(*node)) {
@@ -510,7 +510,7 @@ impl Links {
         }
     }
 
-    /// A finalized node must not send to a peer that cannot learn its feature level.
+    /// Returns the negotiated protocol. A finalized node must not send to a peer that cannot learn its feature level.
     fn negotiate(&self, stream: &client::TlsStream<TcpStream>) -> io::Result<Negotiated> {
         let level = self.peers.level();
         match protocol::negotiated(stream.get_ref().1) {

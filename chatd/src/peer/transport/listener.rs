@@ -439,7 +439,7 @@ mod tests {
         assert_eq!(places_now, [Err(Closed), Err(Empty), Err(Empty)]);
     }
 
-    /// Its address had become another node's, with the same certificate: that one took what was for it.
+    /// An address can pass to another node with the same certificate, which must not take the old node's messages.
     #[test]
     fn a_handshake_for_another_node_is_from_an_unknown_peer() {
         let folder = tempfile::tempdir().unwrap();

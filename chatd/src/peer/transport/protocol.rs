@@ -1,7 +1,7 @@
 //! Negotiation of the peer protocol by ALPN.
 //!
 //! From protocol 7 on, the dialling node sends its feature level, as a little-endian `u32`, after the
-//! greeting. The listening node raises its own level to it before it answers.
+//! peer handshake. The listening node raises its own level to it before it answers.
 
 use chatd_core::{level::Level, peer::VERSION};
 use rustls::CommonState;
