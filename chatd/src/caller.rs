@@ -14,13 +14,11 @@ use chat_proto::{
     frame::Body,
     ids::{InboxKey, ShardId, UserId},
 };
-use chatd_core::{
-    level::Feature,
-    message::{Origin, ToSession},
-    placement::map::{SYSTEM, ShardMap},
-    request::{Request, ToShard},
-    service::{Call, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::{SYSTEM, ShardMap};
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::service::{Call, Reply};
+use chatd_core::rpc::session::{Origin, ToSession};
 use payer::Bill;
 use tokio::{
     sync::Semaphore,

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 

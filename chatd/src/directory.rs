@@ -3,10 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use chat_proto::{error::Refusal, ids::ShardId};
-use chatd_core::{
-    level::Feature,
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::{Call, Query, Reply};
 use tokio::time::sleep;
 
 use crate::caller::Caller;

@@ -9,20 +9,14 @@ use chat_proto::{
     ids::{InboxKey, ShardId, UserId},
     limits::Limits,
 };
-use chatd_core::{
-    features::{
-        acting::Actor,
-        erasure::{
-            self,
-            command::Erasure,
-            message::{Found, Query},
-            procedure::Cluster,
-        },
-    },
-    level::Feature,
-    placement::map::SYSTEM,
-    service::{self, Call, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::features::erasure;
+use chatd_core::features::erasure::procedure::Cluster;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::erasure::{Found, Query};
+use chatd_core::rpc::service::{self, Call, Reply};
+use chatd_core::runtime::dispatch::acting::Actor;
+use chatd_core::schema::command::erasure::Erasure;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

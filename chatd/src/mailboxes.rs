@@ -18,7 +18,7 @@ use std::{
 
 use chat_node::peers::Peers;
 use chat_proto::ids::{NodeId, SessionId, ShardId, UserId};
-use chatd_core::message::ToSession;
+use chatd_core::rpc::session::ToSession;
 
 mod mailbox;
 

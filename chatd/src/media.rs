@@ -28,13 +28,9 @@ use chat_proto::{
     ids::UserId,
     media::PATH,
 };
-use chatd_core::{
-    features::media::{
-        command::{MediaChange, MediaFile, MediaState, MediaStep},
-        message::{MediaQuery, MediaRows},
-    },
-    service::{Call, Query, Reply},
-};
+use chatd_core::rpc::service::media::{MediaQuery, MediaRows};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::media::{MediaChange, MediaFile, MediaState, MediaStep};
 use tokio::sync::Semaphore;
 
 use self::{

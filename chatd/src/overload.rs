@@ -7,7 +7,7 @@
 //! | log | WAL files as a share of what entries may use of `log.budget_bytes` | | 90 %: top consumers are throttled | |
 //! | queue | the queueing delay of the slowest shard thread | | 250 ms: top consumers are throttled | 2,000 ms: new connections are also refused |
 //!
-//! A user's weight is the cost of its requests in the units of `chatd_core::cost`, plus one unit for
+//! A user's weight is the cost of its requests in the units of `chatd_core::rpc::cost`, plus one unit for
 //! every 256 bytes that its sessions hold. Past cost decays with each check, so a throttled user
 //! stays a top consumer although it spends nothing.
 //!

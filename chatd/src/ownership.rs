@@ -13,13 +13,11 @@ use std::{collections::BTreeSet, fs, sync::Arc};
 use anyhow::{Context as _, Result};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chat_proto::error::Refusal;
-use chatd_core::{
-    command::backup::{BackupStep, Provenance, Role},
-    level::Feature,
-    placement::map::SYSTEM,
-    service::{Call, Query, Reply},
-    shard::keys,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::backup::{BackupStep, Provenance, Role};
+use chatd_core::schema::rows::keys;
 use prost::Message as _;
 use tokio::sync::SetOnce;
 

@@ -14,14 +14,11 @@ use chat_proto::{
     error::{Code, Refusal},
     ids::ShardId,
 };
-use chatd_core::{
-    features::ranking::{
-        command::{RankingChange, RankingMode, RankingModel},
-        message::{Policy, Sample},
-    },
-    placement::map::SYSTEM,
-    service::{Call, Query, Reply},
-};
+use chatd_core::features::ranking::model::{into_change, learn, policy};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::ranking::{Policy, Sample};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::ranking::{RankingChange, RankingMode, RankingModel};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -78,7 +75,7 @@ impl Trainer {
     /// Gives the leaders their policies, and returns their samples by app.
     async fn collect(&mut self) -> BTreeMap<String, Vec<Sample>> {
         let models = self.models.iter();
-        let policies: Vec<_> = models.filter_map(RankingModel::policy).collect();
+        let policies: Vec<_> = models.filter_map(policy).collect();
         let shards: Vec<_> = if policies.is_empty() {
             self.told.iter().copied().collect()
         } else {
@@ -131,7 +128,7 @@ impl Trainer {
         samples.truncate(SAMPLES_PER_ROUND);
         let learn = |model: Option<RankingModel>| {
             let mut model = model.filter(|it| it.mode() != RankingMode::Off)?;
-            samples.iter().for_each(|sample| model.learn(sample));
+            samples.iter().for_each(|sample| learn(&mut model, sample));
             Some(model)
         };
         if let Err(refusal) = update(&self.caller, Some(model.clone()), learn).await {
@@ -165,7 +162,7 @@ pub(crate) async fn update(
         let Some(model) = change(known) else {
             return Ok(None);
         };
-        let change = model.into_change(id, clock::now().unix_ms);
+        let change = into_change(model, id, clock::now().unix_ms);
         known = call(caller, Call::Ranking(change)).await?.pop();
         if known.as_ref().is_some_and(|it| it.changes.contains(&id)) {
             return Ok(known);

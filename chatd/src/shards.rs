@@ -28,18 +28,17 @@ use chat_node::{
     startup::{self, Hooks},
 };
 use chat_proto::ids::{NodeId, SessionId, ShardId};
-use chatd_core::{
-    command::settings::SettingsChange,
-    host::{
-        ChangeOutcome, Counters, HostSettings, MemoryUse, ThrottledConversations, ToHost,
-        TopologyOutcome,
-    },
-    message::ToSession,
-    placement::map::{SYSTEM, ShardMap},
-    request::ToShard,
-    shard::walk::{WalkPage, WalkRequest},
-    topology::{Topology, change::TopologyChange},
+use chatd_core::replication::placement::map::{SYSTEM, ShardMap};
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::TopologyChange;
+use chatd_core::rpc::request::ToShard;
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::{
+    ChangeOutcome, Counters, HostSettings, MemoryUse, ThrottledConversations, ToHost,
+    TopologyOutcome,
 };
+use chatd_core::schema::settings::SettingsChange;
+use chatd_core::shard::audit::{WalkPage, WalkRequest};
 use commit::LogThread;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use flusher::FlushThread;

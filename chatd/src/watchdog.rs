@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use chatd_core::host::{PanicContext, ShardPosition};
+use chatd_core::runtime::{PanicContext, ShardPosition};
 use crossbeam_channel::{Receiver, RecvError, RecvTimeoutError, SendError, Sender};
 
 use crate::{clock, planted};

@@ -23,14 +23,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use arc_swap::ArcSwap;
 use attempt::Target;
 use chat_proto::{error::Refusal, ids::ShardId};
-use chatd_core::{
-    command::subscription::EventKind,
-    features::queues::command::Purge,
-    level::Feature,
-    placement::map::SYSTEM,
-    rows::queue::{PUSH_QUEUE, QueueState},
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::queues::Purge;
+use chatd_core::schema::rows::queue::{PUSH_QUEUE, QueueState};
+use chatd_core::schema::settings::subscription::EventKind;
 use delivery::Delivery;
 use futures_util::future::join_all;
 use tokio::{task::JoinHandle, time::sleep};

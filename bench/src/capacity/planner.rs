@@ -4,15 +4,11 @@ use std::time::Instant;
 
 use anyhow::Result;
 use chat_wire::ids::mix64;
-use chatd_core::{
-    placement::desired,
-    topology::{
-        Member, Topology,
-        placement::{PlacedReplica, Placement},
-        planner::{self, Goal},
-        registry::RegisteredNode,
-    },
-};
+use chatd_core::replication::placement::desired;
+use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
+use chatd_core::replication::topology::planner::{self, Goal};
+use chatd_core::replication::topology::registry::RegisteredNode;
+use chatd_core::replication::topology::{Member, Topology};
 
 use crate::report::median;
 

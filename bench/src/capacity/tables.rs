@@ -1,6 +1,6 @@
 //! Renders the assumptions, the unit costs and the results of `bench capacity` as Markdown tables.
 
-use chatd_core::topology::MoveLimits;
+use chatd_core::replication::topology::MoveLimits;
 
 use super::{
     costs::Costs,

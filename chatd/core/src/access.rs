@@ -25,7 +25,6 @@ pub(crate) mod permit;
 pub mod queued;
 pub(crate) mod reactions;
 pub(crate) mod relations;
-pub(crate) mod restrictions;
 mod rights;
 pub(crate) mod sanctions;
 pub mod visible;

@@ -1,33 +1,28 @@
-//! A shard's deterministic state machine. `step` reads rows and returns what a command does. It reads no
-//! clock, randomness or local settings, and changes nothing itself. The leader and the followers run it
-//! over the same log and get the same writes. Only the leader's answers and deliveries leave the node.
+//! What features work with at a shard, and the mechanisms that they share: the changes of a command, deduplication,
+//! message ids, outboxes, conversations, and the replicated state of compaction, backups and splits.
+//!
+//! Applying a command reads no clock, randomness or local settings, so all replicas get the same writes.
 
+pub mod audit;
 pub mod backup;
+pub(crate) mod changes;
 pub mod compaction;
+pub mod conversation;
+pub(crate) mod dedup;
 pub(crate) mod effects;
 pub(crate) mod erased_names;
-pub mod keys;
+pub(crate) mod fact;
+pub mod leader;
 pub(crate) mod listing;
-pub(crate) mod number;
+pub(crate) mod message_id;
 pub(crate) mod outbox;
+pub(crate) mod profile;
 pub(crate) mod purge;
 pub mod redaction;
 pub mod restore;
-pub(crate) mod run;
-
 pub mod settings;
 pub(crate) mod split;
-pub(crate) mod step;
 pub mod topology;
-pub mod trimming;
-pub mod walk;
-
-pub(crate) mod changes;
-pub(crate) mod dedup;
-pub(crate) mod deliver;
-pub(crate) mod profile;
-pub(crate) mod progress;
-pub(crate) mod view;
 
 #[cfg(test)]
 mod tests;

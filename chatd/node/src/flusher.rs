@@ -5,7 +5,8 @@
 use std::collections::VecDeque;
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{host::ShardPosition, peer::ToNode};
+use chatd_core::rpc::peer::ToNode;
+use chatd_core::runtime::ShardPosition;
 use logstore::{
     flush::{FlushError, FlushJob},
     retire::Remains,

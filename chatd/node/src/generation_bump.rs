@@ -9,12 +9,11 @@
 use std::{collections::BTreeSet, io, sync::Arc};
 
 use chat_proto::ids::{ShardId, mix64};
-use chatd_core::{
-    host::Host,
-    message::Now,
-    placement::map::SYSTEM,
-    shard::settings::{current, incarnation},
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::runtime::Host;
+use chatd_core::schema::rows::settings::current;
+use chatd_core::shard::settings::incarnation;
 use logstore::{loss, storage::Storage};
 
 use crate::store::RaftStore;

@@ -3,7 +3,7 @@
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
 use chat_proto::ids::{NodeId, ReplicaId, mix64};
-use chatd_core::topology::placement::PlacedReplica;
+use chatd_core::replication::topology::placement::PlacedReplica;
 use logstore::replicas::ReplicaKey;
 
 /// A flag in the voter count which says that each voter is followed by its node id.

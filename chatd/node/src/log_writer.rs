@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use chat_proto::ids::ShardId;
-use chatd_core::host::{ENTRY_COST, ToHost};
+use chatd_core::runtime::{ENTRY_COST, ToHost};
 use logstore::{
     engine::{Append, Log, LogError, LogStats},
     replicas::ReplicaKey,

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{compaction::DryRun, host::ToHost, peer::Segments, topology::Topology};
+use chatd_core::replication::topology::Topology;
+use chatd_core::rpc::peer::Segments;
+use chatd_core::runtime::ToHost;
+use chatd_core::runtime::compaction::DryRun;
 use logstore::{
     engine::Append,
     flush::{FlushJob, Flushed},

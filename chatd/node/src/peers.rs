@@ -24,14 +24,12 @@ use std::{
 
 use arc_swap::ArcSwap;
 use chat_proto::ids::{MAX_SHARD, NodeId, SessionId, ShardId, mix64};
-use chatd_core::{
-    host::Backlog,
-    level::{Level, NodeLevel},
-    message::ToSession,
-    peer::{self, SessionCount, ToNode},
-    request::{Request, ToShard},
-    topology::Topology,
-};
+use chatd_core::base::level::{Level, NodeLevel};
+use chatd_core::replication::topology::Topology;
+use chatd_core::rpc::peer::{self, SessionCount, ToNode};
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::shard::leader::outbound::Backlog;
 use frames::Outgoing;
 
 mod budget;

@@ -4,7 +4,7 @@
 //! worker's queue. Completions, such as a finished commit or read, are never refused. Each queue therefore
 //! has space for all completions that can be outstanding at once.
 
-use chatd_core::host::{MAX_WARMING, ToHost};
+use chatd_core::runtime::{MAX_WARMING, ToHost};
 
 use crate::{
     message::ToWorker,

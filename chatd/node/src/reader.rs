@@ -5,14 +5,10 @@
 //! writes may still be partly uncached, and the worker then blocks for the rest.
 
 use chat_proto::ids::ShardId;
-use chatd_core::{
-    features::{
-        lookup::Lookup,
-        scan::{Newest, Scan},
-    },
-    host::ToHost,
-    store::Unreadable,
-};
+use chatd_core::replication::store::Unreadable;
+use chatd_core::runtime::ToHost;
+use chatd_core::runtime::dispatch::lookup::Lookup;
+use chatd_core::runtime::dispatch::scan::{Newest, Scan};
 use logstore::reads::SegmentReader;
 
 use crate::{message::ToWorker, rows::Rows};

@@ -6,10 +6,8 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use chat_proto::ids::ShardId;
-use chatd_core::{
-    placement::map::ShardMap,
-    recovery::{LogEnd, Recovery},
-};
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::runtime::recovery::{LogEnd, Recovery};
 use logstore::{
     engine::{Append, Log, LogError},
     loss,
@@ -125,10 +123,10 @@ impl Survivor {
 
 #[cfg(test)]
 mod tests {
-    use chatd_core::{
-        message::Now,
-        topology::{Topology, placement::Placement, registry::RegisteredNode},
-    };
+    use chatd_core::base::time::Now;
+    use chatd_core::replication::topology::Topology;
+    use chatd_core::replication::topology::placement::Placement;
+    use chatd_core::replication::topology::registry::RegisteredNode;
     use logstore::storage::simulated::{Fault, SimulatedDisk};
 
     use super::*;

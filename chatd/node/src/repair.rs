@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{host::Host, peer::RepairMessage};
+use chatd_core::rpc::peer::RepairMessage;
+use chatd_core::runtime::Host;
 use logstore::shard::Shard;
 
 use crate::store::RaftStore;

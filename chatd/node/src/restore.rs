@@ -8,11 +8,9 @@
 use std::sync::Arc;
 
 use chat_proto::ids::ShardId;
-use chatd_core::{
-    command::settings::Bootstrap,
-    shard::restore,
-    store::{Unreadable, Write},
-};
+use chatd_core::replication::store::{Unreadable, Write};
+use chatd_core::schema::settings::Bootstrap;
+use chatd_core::shard::restore;
 use logstore::{
     engine::{self, Append, Log},
     flush::FlushError,

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use chat_proto::ids::ShardId;
-use chatd_core::host::ENTRY_COST;
+use chatd_core::runtime::ENTRY_COST;
 use logstore::{
     engine::{Append, Pin},
     flush::Flushed,

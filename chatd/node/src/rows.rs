@@ -2,7 +2,9 @@
 //! shard thread and for reader threads.
 
 use chat_proto::ids::InboxKey;
-use chatd_core::store::{CachedRead, GroupHead, Key, Range, ReadRows, Row, Unreadable};
+use chatd_core::replication::store::{
+    CachedRead, GroupHead, Key, Range, ReadRows, Row, Unreadable,
+};
 use logstore::reads::{self, ReadError};
 use std::cell::Cell;
 

@@ -16,7 +16,7 @@ mod outgoing;
 
 use bytes::Bytes;
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::peer::Segments;
+use chatd_core::rpc::peer::Segments;
 use logstore::snapshot::{Arrival, ArrivalError, Arrived, Snapshot, Wanted};
 
 pub(crate) use incoming::{Incoming, Next};

@@ -5,17 +5,16 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use chat_proto::ids::{NodeId, ReplicaId, ShardId};
-use chatd_core::{
-    command::MAX_ENTRY_BYTES,
-    host::{ENTRY_COST, Host, HostError, HostSettings, ShardPosition, ToHost, largest_entry_bytes},
-    message::Now,
-    placement::map::{SYSTEM, ShardMap},
-    shard::settings,
-    topology::{
-        placement::{PlacedReplica, Placement},
-        split::MAX_SPLIT_SHARDS,
-    },
+use chatd_core::base::time::Now;
+use chatd_core::replication::placement::map::{SYSTEM, ShardMap};
+use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
+use chatd_core::replication::topology::split::MAX_SPLIT_SHARDS;
+use chatd_core::runtime::{
+    ENTRY_COST, Host, HostError, HostSettings, ShardPosition, ToHost, largest_entry_bytes,
 };
+use chatd_core::schema::command::MAX_ENTRY_BYTES;
+use chatd_core::schema::rows::settings::current;
+use chatd_core::shard::settings;
 use logstore::{
     cache::BlockCache,
     engine::{self, Append, Log, LogError, Recovered},
@@ -410,14 +409,8 @@ pub(crate) fn open_directory(config: &Config) -> Result<Opened, OpenError> {
     let shards = open_shards(config, replicas, &files, &mut down, &mut stuck)?;
     down.retain(|it| it.shard <= highest);
     // A standalone node has doubled shards if it was restored from a cluster's backup.
-    let stored = |(_, shard): &(_, Shard)| {
-        Some(
-            settings::current(&Rows::new(shard.rows()))
-                .ok()??
-                .map()
-                .doublings(),
-        )
-    };
+    let stored =
+        |(_, shard): &(_, Shard)| Some(current(&Rows::new(shard.rows())).ok()??.map().doublings());
     let doublings = match config.initial_voters {
         Some(_) => config.doublings,
         None => shards.iter().filter_map(stored).max().unwrap_or(0),

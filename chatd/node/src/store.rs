@@ -6,14 +6,13 @@
 use std::ops::RangeInclusive;
 
 use chat_proto::ids::{InboxKey, ShardId};
-use chatd_core::{
-    shard::redaction,
-    store::{
-        GroupHead, HardState, Key, LogEntry, RaftLog, Range, ReadRows, Row, Rules, Run, RunId,
-        ShardStore, Unreadable, Write,
-    },
-    topology::placement::PlacedReplica,
+use chatd_core::base::rules::Rules;
+use chatd_core::replication::store::{
+    GroupHead, HardState, Key, LogEntry, RaftLog, Range, ReadRows, Row, Run, RunId, ShardStore,
+    Unreadable, Write,
 };
+use chatd_core::replication::topology::placement::PlacedReplica;
+use chatd_core::shard::redaction;
 use logstore::{log_index::LogIndex, segment::Format, shard::Shard};
 
 use crate::rows::{RowReads, Rows};
@@ -163,11 +162,11 @@ impl ShardStore for RaftStore {
         self.shard.hide_through(position);
     }
 
-    fn hide_inboxes(&mut self, tombstones: chatd_core::store::InboxFloors) {
+    fn hide_inboxes(&mut self, tombstones: chatd_core::replication::store::InboxFloors) {
         self.shard.hide_inboxes(tombstones);
     }
 
-    fn show_only(&mut self, filter: chatd_core::store::KeyFilter) {
+    fn show_only(&mut self, filter: chatd_core::replication::store::KeyFilter) {
         self.shard.show_only(filter);
     }
 

@@ -12,7 +12,8 @@
 use std::sync::Arc;
 
 use chat_proto::ids::NodeId;
-use chatd_core::{peer::ToNode, topology::Topology};
+use chatd_core::replication::topology::Topology;
+use chatd_core::rpc::peer::ToNode;
 
 pub mod admission;
 pub mod standalone;
@@ -73,7 +74,8 @@ impl Cache {
 
     /// Takes a committed topology, from the local replica of shard 0 or from a peer.
     pub fn offer(&mut self, topology: Arc<Topology>, out: &mut Vec<FromCache>) {
-        if topology.revision > self.highest_revision() || chatd_core::plant::adopts_older_topology()
+        if topology.revision > self.highest_revision()
+            || chatd_core::base::plant::adopts_older_topology()
         {
             self.waiting = Some(topology);
             self.write_next(out);

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use chatd_core::host::{Returned, WalAllowance};
+use chatd_core::runtime::{Returned, WalAllowance};
 use logstore::engine::{self, Log, Options};
 
 /// The most that is lent to one pass. It is more than a pass can propose, and leaves space for other
@@ -170,7 +170,7 @@ pub fn check(
 #[cfg(test)]
 mod tests {
     use chat_proto::limits::Limits;
-    use chatd_core::host::{ENTRY_COST, largest_entry_bytes};
+    use chatd_core::runtime::{ENTRY_COST, largest_entry_bytes};
 
     use super::*;
 

@@ -4,15 +4,13 @@
 use std::sync::Arc;
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{
-    host::{Effect, Host, HostError, ToHost, ToPersist},
-    message::{LIST_KEEPS, Now},
-    rows::family,
-    shard::{
-        settings,
-        walk::{INBOXES_PER_PAGE, WalkPage, WalkRequest, Walked},
-    },
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::replica::ToPersist;
+use chatd_core::rpc::session::LIST_KEEPS;
+use chatd_core::runtime::{Effect, Host, HostError, ToHost};
+use chatd_core::schema::rows::family;
+use chatd_core::shard::audit::{INBOXES_PER_PAGE, WalkPage, WalkRequest, Walked};
+use chatd_core::shard::settings;
 use logstore::{
     engine::Append, flush::Flushed, reads::ReadError, replicas::ReplicaKey, segment::SegmentFiles,
     shard::Shard,
@@ -384,7 +382,7 @@ fn appends(key: ReplicaKey, persist: ToPersist) -> impl Iterator<Item = Append> 
 
 #[cfg(test)]
 mod tests {
-    use chatd_core::store::{HardState, LogEntry};
+    use chatd_core::replication::store::{HardState, LogEntry};
 
     use super::*;
 

@@ -8,7 +8,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use chat_proto::ids::ShardId;
-use chatd_core::shard::walk::{WalkPage, WalkRequest};
+use chatd_core::shard::audit::{WalkPage, WalkRequest};
 use tokio::time::Instant;
 
 use crate::{metrics::Metrics, shards::Shards};

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chatd_core::peer::{SessionCount, ToNode};
+use chatd_core::rpc::peer::{SessionCount, ToNode};
 
 use super::{readiness::Probe, state::Admin};
 use crate::{

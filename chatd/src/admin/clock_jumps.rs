@@ -6,7 +6,7 @@ use std::{
 };
 
 use chat_admin::ClockJump;
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 
 use super::state::Admin;
 use crate::clock;

@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use chat_admin::{ERROR_CODE_HEADER, ErrorCode};
-use chatd_core::topology::change::Refusal;
+use chatd_core::replication::topology::change::Refusal;
 
 use crate::peer::{ChangeError, Refused};
 

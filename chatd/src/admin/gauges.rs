@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chatd_core::host::MemoryUse;
+use chatd_core::runtime::MemoryUse;
 
 use crate::{
     edge::tls::{self, Certificate},

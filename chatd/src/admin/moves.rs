@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use chat_admin::{ErrorCode, Move, MoveStep, Moves};
-use chatd_core::topology::{self, Topology};
+use chatd_core::replication::topology::{self, Topology};
 
 use super::{
     error::ApiError,
@@ -183,10 +183,8 @@ fn incoming_bytes(moves: &[Move]) -> BTreeMap<&str, u64> {
 
 #[cfg(test)]
 mod tests {
-    use chatd_core::topology::{
-        placement::{PlacedReplica, Placement},
-        registry::RegisteredNode,
-    };
+    use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
+    use chatd_core::replication::topology::registry::RegisteredNode;
 
     use super::*;
     use crate::shards::ReplicaSummary;

@@ -4,10 +4,9 @@
 //! All lags are therefore taken from the leader's report.
 
 use chat_admin::{Health, RaftGroup, Replica, ReplicaState as State};
-use chatd_core::{
-    placement::map::ShardMap,
-    topology::{Topology, placement::PlacedReplica},
-};
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::placement::PlacedReplica;
 
 use crate::{peer::PeerStatuses, shards::ReplicaSummary};
 

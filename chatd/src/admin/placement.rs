@@ -1,7 +1,8 @@
 //! Describes a topology in the types of the admin API.
 
 use chat_admin::{Move, MoveStep, Placement, PlacementNode, ShardPlacement};
-use chatd_core::topology::{self, Member, Topology, placement::PlacedReplica};
+use chatd_core::replication::topology::placement::PlacedReplica;
+use chatd_core::replication::topology::{self, Member, Topology};
 
 /// A node ID as the admin API writes it.
 pub(super) fn id(node: u64) -> String {

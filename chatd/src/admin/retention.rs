@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use chat_admin::{Cause, ErrorCode, Finding, Retention};
 use chat_proto::ids::ShardId;
-use chatd_core::{
-    command::settings::{RETENTION_PAUSED, SettingsChange},
-    compaction::{ShardSize, Sizes},
-    level::Feature,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::between_shards::size::ShardSize;
+use chatd_core::runtime::compaction::Sizes;
+use chatd_core::schema::settings::{RETENTION_PAUSED, SettingsChange};
 use tokio::time::timeout;
 
 use super::{error::ApiError, state::Admin};

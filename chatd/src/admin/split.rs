@@ -7,14 +7,10 @@ use chat_admin::{
     Cause, ErrorCode, Finding, Health, Retention, SplitSpace, SplitStage, SplitStatus,
     advised_shards,
 };
-use chatd_core::{
-    level::Level,
-    topology::{
-        Member, Topology,
-        capacity::{Footprint, SizeLimit},
-        split::Stage,
-    },
-};
+use chatd_core::base::level::Level;
+use chatd_core::replication::topology::split::Stage;
+use chatd_core::replication::topology::{Member, Topology};
+use chatd_core::rpc::capacity::{Footprint, SizeLimit};
 
 use super::{error::ApiError, overview::groups};
 use crate::peer::{Footprints, PeerStatuses};
@@ -245,11 +241,9 @@ fn too_few_shards(topology: &Topology) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use chatd_core::topology::{
-        placement::{PlacedReplica, Placement},
-        registry::RegisteredNode,
-        split::{MAX_SPLIT_SHARDS, SplitProgress},
-    };
+    use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
+    use chatd_core::replication::topology::registry::RegisteredNode;
+    use chatd_core::replication::topology::split::{MAX_SPLIT_SHARDS, SplitProgress};
 
     use super::*;
     use crate::shards::{ReplicaSummary, Summary};

@@ -12,7 +12,8 @@ use std::{
 
 use axum::http::StatusCode;
 use chat_admin::{ErrorCode, LastPanic, NodeDetails, Phase};
-use chatd_core::{command::settings::SettingsChange, level::Level};
+use chatd_core::base::level::Level;
+use chatd_core::schema::settings::SettingsChange;
 use tokio::sync::Mutex;
 
 use super::{

@@ -8,7 +8,8 @@ use axum::{
     http::{HeaderMap, StatusCode, header, request::Parts, uri::Authority},
 };
 use chat_admin::API_SCOPES;
-use chatd_core::{level::Feature, session::check_name};
+use chatd_core::base::level::Feature;
+use chatd_core::session::check_name;
 
 use super::{error::Error, input::Context, state::Api};
 use crate::{admin::port::Caller, api_key, caller::payer::Payer, clock};

@@ -7,7 +7,7 @@ use axum::{
     response::Response,
 };
 use chat_proto::ids::{GroupId, UserId};
-use chatd_core::features::media::command::find_address;
+use chatd_core::schema::command::media::find_address;
 
 use super::access::{DEV_KEY, bearer_token};
 use crate::{admin::port::Caller, api_key, logging::audit::Entry};

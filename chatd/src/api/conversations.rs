@@ -9,12 +9,11 @@ use chat_proto::{
     ids::{ConversationId, UserId},
     limits::PAGE,
 };
-use chatd_core::{
-    level::Feature,
-    message::{Part, ToSession},
-    request::{ConversationRead, Read, Request, ToShard},
-    session::merge_pages,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::parts::Part;
+use chatd_core::rpc::request::{ConversationRead, Read, Request, ToShard};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::session::merge_pages;
 use futures_util::future::try_join_all;
 use serde::Serialize;
 use utoipa::ToSchema;

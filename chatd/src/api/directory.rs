@@ -10,14 +10,12 @@ use chat_proto::{
     frame::Body,
     ids::{ConversationId, UserId},
 };
-use chatd_core::{
-    command::subscription::Subscription,
-    features::accounts::message::AccountRead,
-    level::Feature,
-    request::{GroupRead, Read},
-    rows::directory::{Entry, List},
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::request::account::AccountRead;
+use chatd_core::rpc::request::{GroupRead, Read};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::rows::directory::{Entry, List};
+use chatd_core::schema::settings::subscription::Subscription;
 use futures_util::{StreamExt as _, stream};
 
 use super::{

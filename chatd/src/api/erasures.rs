@@ -5,10 +5,8 @@ use chat_proto::{
     error::{Code, Refusal},
     limits::PAGE,
 };
-use chatd_core::features::erasure::{
-    command::Erasure,
-    message::{Found, Query},
-};
+use chatd_core::rpc::service::erasure::{Found, Query};
+use chatd_core::schema::command::erasure::Erasure;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -11,15 +11,11 @@ use chat_proto::{
     ids::{DeviceId, GroupId, InboxKey, ShardId, UserId},
     limits::PAGE,
 };
-use chatd_core::{
-    command::subscription::Subscription,
-    features::{
-        accounts::message::AccountRead,
-        erasure::message::{GroupOfUser, LogPlace, Query},
-    },
-    level::Feature,
-    request::{GroupRead, Read},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::request::account::AccountRead;
+use chatd_core::rpc::request::{GroupRead, Read};
+use chatd_core::rpc::service::erasure::{GroupOfUser, LogPlace, Query};
+use chatd_core::schema::settings::subscription::Subscription;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -2,7 +2,8 @@
 
 use axum::http::StatusCode;
 use chat_proto::{error::Code, ids::UserId};
-use chatd_core::{features::media::command::find_address, level::Feature};
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::media::find_address;
 
 use super::{
     access::{Access, MESSAGES_WRITE},

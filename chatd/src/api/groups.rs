@@ -6,13 +6,11 @@ use chat_proto::{
     frame::{self, Body},
     ids::{ConversationId, UserId},
 };
-use chatd_core::{
-    conversation::permissions::DEFAULTS,
-    features::groups::command::GroupData,
-    level::Feature,
-    request::{GroupRead, Request, ToShard},
-    router,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::router;
+use chatd_core::rpc::request::{GroupRead, Request, ToShard};
+use chatd_core::schema::command::groups::GroupData;
+use chatd_core::schema::rows::permissions::DEFAULTS;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -13,21 +13,16 @@ use chat_proto::{
     ids::{ConversationId, MsgId, SessionId, UserId},
     limits::{CHANNEL_MEMBERS, Limits},
 };
-use chatd_core::{
-    command::settings::RETENTION_PAUSED,
-    features::{
-        accounts::{self, command::AccountChange},
-        groups::command::GroupData,
-        import::{
-            command::ImportMark,
-            request::{Checked, Importer, Stamp, backdated},
-        },
-    },
-    level::Feature,
-    message::{Origin, ToSession},
-    placement::map::SYSTEM,
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::features::accounts;
+use chatd_core::features::import::request::{Checked, Importer, Stamp, backdated};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::rpc::session::{Origin, ToSession};
+use chatd_core::schema::command::accounts::AccountChange;
+use chatd_core::schema::command::groups::GroupData;
+use chatd_core::schema::command::import::ImportMark;
+use chatd_core::schema::settings::RETENTION_PAUSED;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -15,9 +15,10 @@ use chat_proto::{
     ids::{ClientId, GroupId, MsgId, ShardId, UserId},
     limits::PAGE,
 };
-use chatd_core::{
-    features::acting::Actor, level::Feature, placement::map::ShardMap, session::check_name,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::runtime::dispatch::acting::Actor;
+use chatd_core::session::check_name;
 use futures_util::{Stream, StreamExt as _, stream};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use utoipa::{IntoParams, ToSchema};

@@ -10,11 +10,9 @@ use std::{
 };
 
 use chat_proto::error::{Code, Refusal};
-use chatd_core::{
-    features::queues::command::ApiKey,
-    placement::map::SYSTEM,
-    service::{Call, Query, Reply},
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::queues::ApiKey;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 

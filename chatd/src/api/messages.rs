@@ -9,13 +9,12 @@ use chat_proto::{
     frame::{self, Body, target::To},
     ids::{ClientId, ConversationId, GroupId, MsgId, UserId},
 };
-use chatd_core::{
-    conversation::page::HistoryFrom,
-    level::Feature,
-    message::{Part, ToSession},
-    request::{GroupRead, Read, Request, ToShard},
-    router,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::router;
+use chatd_core::rpc::page::HistoryFrom;
+use chatd_core::rpc::parts::Part;
+use chatd_core::rpc::request::{GroupRead, Read, Request, ToShard};
+use chatd_core::rpc::session::ToSession;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -7,13 +7,11 @@ use chat_proto::{
     frame::{self, Body},
     ids::InboxKey,
 };
-use chatd_core::{
-    command::subscription::Subscription,
-    features::permissions::command::{PolicyChange, home_of},
-    level::Feature,
-    rows::policy::{Policy, Right},
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::permissions::{PolicyChange, home_of};
+use chatd_core::schema::rows::policy::{Policy, Right};
+use chatd_core::schema::settings::subscription::Subscription;
 use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -5,10 +5,8 @@ use chat_proto::{
     codec::Encoding,
     frame::{self, Body},
 };
-use chatd_core::{
-    level::Feature,
-    request::{ConversationRead, GroupRead},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::request::{ConversationRead, GroupRead};
 use serde::Serialize;
 use utoipa::ToSchema;
 

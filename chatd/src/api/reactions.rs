@@ -6,10 +6,8 @@ use chat_proto::{
     frame::{self, Body},
     ids::{ConversationId, MsgId, UserId},
 };
-use chatd_core::{
-    level::Feature,
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::{Call, Query, Reply};
 use futures_util::future::try_join_all;
 
 use super::{

@@ -6,19 +6,13 @@ use chat_proto::{
     frame::content::Kind,
     ids::{ConversationId, ShardId},
 };
-use chatd_core::{
-    command::subscription::Subscription,
-    features::{
-        media::command::find_address,
-        moderation::{
-            command::Resolve,
-            message::{Reports, ShownReport},
-        },
-    },
-    level::Feature,
-    rows::moderation::ReportId,
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::moderation::{Reports, ShownReport};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::media::find_address;
+use chatd_core::schema::command::moderation::Resolve;
+use chatd_core::schema::rows::moderation::ReportId;
+use chatd_core::schema::settings::subscription::Subscription;
 use futures_util::{TryStreamExt as _, future::try_join_all};
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -2,12 +2,11 @@
 
 use axum::{Json, body::Bytes, http::StatusCode};
 use chat_proto::frame::{self, Body, target::To};
-use chatd_core::{
-    command::sanction::SanctionChange,
-    features::accounts::{command::AccountChange, message::AccountRead},
-    level::Feature,
-    request::{GroupRead, Read},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::request::account::AccountRead;
+use chatd_core::rpc::request::{GroupRead, Read};
+use chatd_core::schema::command::accounts::AccountChange;
+use chatd_core::schema::command::sanction::SanctionChange;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -5,14 +5,11 @@ use std::time::Duration;
 use axum::{Json, body::Bytes};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_proto::frame::{self, Body};
-use chatd_core::{
-    features::search::{
-        cursor::{Cursor, Sequence},
-        pager::Pager,
-    },
-    level::Feature,
-    message::{Part, ToSession},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::parts::Part;
+use chatd_core::rpc::search::cursor::{Cursor, Sequence};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::session::search_pager::Pager;
 use serde::Deserialize;
 use tokio::time::Instant;
 use utoipa::ToSchema;

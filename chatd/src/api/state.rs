@@ -6,7 +6,8 @@ use std::{
 };
 
 use chat_proto::limits::Limits;
-use chatd_core::{address::Policy, session::AppRateLimiter};
+use chatd_core::base::address::Policy;
+use chatd_core::session::AppRateLimiter;
 use tokio::sync::Semaphore;
 
 use super::keys::Keys;

@@ -5,7 +5,9 @@ use chat_proto::{
     frame::{self, Body},
     ids::MsgId,
 };
-use chatd_core::{conversation::page::HistoryFrom, level::Feature, request::ConversationRead};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::page::HistoryFrom;
+use chatd_core::rpc::request::ConversationRead;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -6,16 +6,12 @@ use chat_proto::{
     frame::{self, Body},
     ids::{DeviceId, UserId},
 };
-use chatd_core::{
-    features::accounts::{
-        self,
-        command::{Account, AccountChange, RevokeDevice},
-        message::AccountRead,
-    },
-    features::erasure::message::Query,
-    request::{Read, Request, ToShard},
-    router,
-};
+use chatd_core::features::accounts;
+use chatd_core::replication::router;
+use chatd_core::rpc::request::account::AccountRead;
+use chatd_core::rpc::request::{Read, Request, ToShard};
+use chatd_core::rpc::service::erasure::Query;
+use chatd_core::schema::command::accounts::{Account, AccountChange, RevokeDevice};
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

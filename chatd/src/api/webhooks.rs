@@ -11,17 +11,13 @@ use chat_proto::{
     error::{Code, Refusal},
     ids::ShardId,
 };
-use chatd_core::{
-    command::subscription::EventKind,
-    features::queues::{
-        command::{Endpoint, Replay, WebhookChange},
-        message::{Batch, QueueStatus},
-    },
-    level::Feature,
-    placement::map::SYSTEM,
-    rows::queue::{MAX_BATCH, PUSH_QUEUE},
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::queues::{Batch, QueueStatus};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::queues::{Endpoint, Replay, WebhookChange};
+use chatd_core::schema::rows::queue::{MAX_BATCH, PUSH_QUEUE};
+use chatd_core::schema::settings::subscription::EventKind;
 use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow};
 use chat_proto::error::{Code, Refusal};
-use chatd_core::command::backup::{BackupJob, Backups};
+use chatd_core::schema::command::backup::{BackupJob, Backups};
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join3, stream};
 use object_store::path::Path;
 

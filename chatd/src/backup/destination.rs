@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use chat_objects::{Location, Objects, StoreOptions};
-use chatd_core::shard::keys;
+use chatd_core::schema::rows::keys;
 
 use super::{encryption::Keys, manifest::LATEST, repository::Repository};
 use crate::{

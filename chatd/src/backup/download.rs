@@ -12,7 +12,8 @@ use chat_node::{
     restore::{Empty, Received, Restore},
     startup::Config,
 };
-use chatd_core::command::{backup::Provenance, settings::Bootstrap};
+use chatd_core::schema::command::backup::Provenance;
+use chatd_core::schema::settings::Bootstrap;
 use futures_util::{Stream, StreamExt as _, stream};
 use logstore::snapshot::ArrivalError;
 use tokio::{sync::Mutex, task::spawn_blocking};

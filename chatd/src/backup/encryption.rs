@@ -55,7 +55,7 @@ impl Key {
     pub(super) fn derive(line: &str) -> Arc<Self> {
         let derive = |context| blake3::derive_key(context, line.as_bytes());
         Arc::new(Self {
-            id: chatd_core::shard::keys::word(&derive("chatd backup 2 key id"), 0),
+            id: chatd_core::schema::rows::keys::word(&derive("chatd backup 2 key id"), 0),
             for_contents: derive("chatd backup 2 contents"),
             for_names: derive("chatd backup 2 names"),
         })

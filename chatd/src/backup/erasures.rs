@@ -11,10 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
-use chatd_core::{
-    command::backup::Backups,
-    level::{Feature, Level},
-};
+use chatd_core::base::level::{Feature, Level};
+use chatd_core::schema::command::backup::Backups;
 use futures_util::future::{join_all, try_join_all};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};

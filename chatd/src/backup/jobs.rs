@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use chat_proto::error::Refusal;
-use chatd_core::{
-    command::backup::{
-        BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, EndBackupJob, ShardProgress,
-    },
-    level::Feature,
-    placement::map::{SYSTEM, ShardMap},
-    service::{Call, Query, Reply},
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::{SYSTEM, ShardMap};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::backup::{
+    BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, EndBackupJob, ShardProgress,
 };
 
 use crate::caller::{Caller, unexpected};

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_proto::ids::MAX_SHARD;
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -4,10 +4,8 @@
 //! as its *base* and assumes that the objects of that one exist. Every node derives this by itself.
 
 use anyhow::{Context as _, Result, ensure};
-use chatd_core::{
-    command::backup::{BackupJob, BackupOptions, Backups},
-    level::Feature,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::backup::{BackupJob, BackupOptions, Backups};
 
 use super::{
     contents::{Kind, List},

@@ -7,11 +7,11 @@
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chatd_core::{
-    command::backup::{BackupJob, Backups, EndBackupJob, JobKind, ShardProgress},
-    level::Feature,
-    placement::map::SYSTEM,
-    store::Unreadable,
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::store::Unreadable;
+use chatd_core::schema::command::backup::{
+    BackupJob, Backups, EndBackupJob, JobKind, ShardProgress,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use logstore::reads::ReadError;

@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use chat_proto::error::Code;
-use chatd_core::{
-    command::backup::{BackupJob, BackupStep, Backups},
-    level::Feature,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::backup::{BackupJob, BackupStep, Backups};
 use tokio::time::{Instant, sleep};
 
 use super::{

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use chat_objects::{Objects, Service};
-use chatd_core::command::backup::Backups;
+use chatd_core::schema::command::backup::Backups;
 use object_store::path::Path;
 use tokio::{sync::OnceCell, time::timeout};
 

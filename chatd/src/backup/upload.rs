@@ -13,7 +13,7 @@ use bytes::Bytes;
 use chat_node::worker::OpenCut;
 use chat_objects::Objects;
 use chat_proto::ids::ShardId;
-use chatd_core::command::backup::ShardProgress;
+use chatd_core::schema::command::backup::ShardProgress;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use logstore::{reads::ReadError, snapshot::Snapshot};
 use prometheus_client::metrics::counter::Counter;

@@ -2,7 +2,7 @@
 //! a share is not mounted. Whatever is written there meanwhile disappears when the share returns.
 
 use anyhow::{Result, bail};
-use chatd_core::command::backup::Backups;
+use chatd_core::schema::command::backup::Backups;
 
 use super::repository::Repository;
 

@@ -3,10 +3,8 @@
 use std::fmt;
 
 use anyhow::{Result, bail};
-use chatd_core::{
-    command::backup::{BackupJob, BackupStep, ShardProgress, Verified},
-    level::Feature,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::backup::{BackupJob, BackupStep, ShardProgress, Verified};
 use tokio::time::Instant;
 
 use super::{

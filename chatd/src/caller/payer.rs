@@ -10,11 +10,9 @@ use std::{
 };
 
 use chat_proto::error::{Code, Refusal};
-use chatd_core::{
-    cost::backend::{Class, Price},
-    message::ToSession,
-    request::Request,
-};
+use chatd_core::rpc::backend_cost::{Class, Price};
+use chatd_core::rpc::request::Request;
+use chatd_core::rpc::session::ToSession;
 use tokio::time::{Instant, sleep};
 
 use crate::{clock, overload::backends::Backends};
@@ -180,7 +178,9 @@ impl Bill {
 #[cfg(test)]
 mod tests {
     use chat_proto::ids::SessionId;
-    use chatd_core::{features::messages::command, message::Origin, session::AppRateLimiter};
+    use chatd_core::rpc::session::Origin;
+    use chatd_core::schema::command::messages::Send;
+    use chatd_core::session::AppRateLimiter;
 
     use super::*;
 
@@ -192,9 +192,9 @@ mod tests {
                 session: SessionId::default(),
                 req: 1,
             },
-            send: Box::new(command::Send {
+            send: Box::new(Send {
                 to: group,
-                ..command::Send::default()
+                ..Send::default()
             }),
             body: bytes::Bytes::new(),
         };

@@ -30,7 +30,8 @@ use chat_proto::{
     ids::{DeviceId, UserId},
     limits::{HELLO_BYTES, TOKEN_BYTES},
 };
-use chatd_core::message::{Identity, Now};
+use chatd_core::base::time::Now;
+use chatd_core::rpc::session::Identity;
 use tokio::sync::Semaphore;
 
 use self::{

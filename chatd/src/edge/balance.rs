@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use chat_proto::ids::{NodeId, mix64};
-use chatd_core::peer::SessionCount;
+use chatd_core::rpc::peer::SessionCount;
 
 /// The interval of the reports, and of the calls of [`Balancer::step`].
 pub(crate) const INTERVAL_MS: u64 = 1_000;

@@ -20,12 +20,12 @@ use chat_proto::{
     codec::{self, BadRequest, Encoding},
     error::{Code, Refusal},
 };
-use chatd_core::{
-    message::{Identity, Now, Origin, ToSession},
-    request::{Request, ToShard},
-    router,
-    session::{Input, Output, Session, SessionSettings},
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::router;
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::{Identity, Origin, ToSession};
+use chatd_core::runtime::step_session;
+use chatd_core::session::{Input, Output, Session, SessionSettings};
 
 use super::{
     admission::ConnectionSlot,
@@ -509,7 +509,7 @@ impl<T: Transport> Connection<T> {
 
     /// Steps the session, and carries out its outputs until there are none.
     fn step(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
-        self.session.step(now, input, out);
+        step_session(&mut self.session, now, input, out);
         self.registration.mailbox().note_spent(self.session.spent());
         while !out.is_empty() {
             for output in std::mem::take(out) {
@@ -554,7 +554,7 @@ impl<T: Transport> Connection<T> {
             Output::Submit(to) => {
                 let mailbox = self.registration.mailbox();
                 if let Err(to) = self.shared.shards.submit(mailbox, to) {
-                    self.session.step(now, Input::Overloaded(to), out);
+                    step_session(&mut self.session, now, Input::Overloaded(to), out);
                 }
             }
             Output::Unserved => {
@@ -565,7 +565,7 @@ impl<T: Transport> Connection<T> {
                         reconnect_within_ms: self.shared.reconnect_within_ms,
                         endpoint,
                     };
-                    self.session.step(now, drain, out);
+                    step_session(&mut self.session, now, drain, out);
                 }
             }
             Output::Close(refusal) => {

@@ -15,7 +15,8 @@ use chat_proto::{
     frame::Body,
     ids::{NodeId, SessionId, UserId},
 };
-use chatd_core::message::{ToSession, verdict::Verdict};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::rpc::verdict::Verdict;
 use futures_util::task::AtomicWaker;
 
 /// A client that has read nothing for this long counts as stuck.
@@ -111,7 +112,7 @@ pub struct Mailbox {
     pub(crate) wanted_tick: AtomicU64,
     /// The tick at which the session's entry is in the timer wheel.
     pub(crate) entered_tick: AtomicU64,
-    /// The total cost of the session's requests, in the units of `chatd_core::cost`.
+    /// The total cost of the session's requests, in the units of `chatd_core::rpc::cost`.
     spent: AtomicU64,
     /// The part of that cost which overload checks have collected.
     weighed: AtomicU64,

@@ -262,7 +262,7 @@ fn all_marks_that_may_come_at_once_have_room_in_a_mailbox() {
     let sessions = Arc::new(Sessions::new(NodeId(1), Bounds::default()));
     let desk = sessions.open();
     let page = vec![frame::Receipt::default(); 256];
-    let pages = 100_000 / chatd_core::cost::marks_caught_up(page.len()) + 1;
+    let pages = 100_000 / chatd_core::rpc::cost::marks_caught_up(page.len()) + 1;
     for _ in 0..pages {
         let receipts = ToSession::Receipts(page.clone());
         assert!(sessions.send(desk.mailbox().session(), receipts));

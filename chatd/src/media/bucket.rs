@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use chat_objects::{BucketClient, ErrorKind, Location, Objects, Service, StoreOptions};
 use chat_proto::media::Address;
-use chatd_core::features::media::command::MediaFile;
+use chatd_core::schema::command::media::MediaFile;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::Request;
 use object_store::{

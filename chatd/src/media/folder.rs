@@ -23,7 +23,7 @@ use std::{
 
 use bytes::Bytes;
 use chat_proto::media::{Address, PATH};
-use chatd_core::features::media::command::MediaFile;
+use chatd_core::schema::command::media::MediaFile;
 use futures_util::{StreamExt as _, stream};
 use tokio::{sync::OnceCell, task::spawn_blocking};
 

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use chatd_core::features::media::command::MediaFile;
+use chatd_core::schema::command::media::MediaFile;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Browsers and phones give some recordings the unregistered types in this list.

@@ -25,7 +25,7 @@ use chat_proto::{
     error::{Code, Refusal},
     media::{Address, PATH},
 };
-use chatd_core::features::media::command::{MediaFile, MediaState};
+use chatd_core::schema::command::media::{MediaFile, MediaState};
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
 use hyper::{

@@ -7,11 +7,9 @@ use std::{
 };
 
 use chat_proto::{error::Refusal, media::Address};
-use chatd_core::{
-    command::backup::{BackupStep, Provenance},
-    features::media::command::MediaFile,
-    level::Feature,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::backup::{BackupStep, Provenance};
+use chatd_core::schema::command::media::MediaFile;
 
 use super::Media;
 use crate::backup::jobs;

@@ -6,7 +6,7 @@
 use std::{fs::File, os::unix::fs::FileExt as _, path::Path, sync::Arc};
 
 use bytes::Bytes;
-use chatd_core::features::media::command::MediaFile;
+use chatd_core::schema::command::media::MediaFile;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{

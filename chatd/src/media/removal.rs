@@ -9,15 +9,11 @@ use chat_proto::{
     ids::{ShardId, UserId},
     media::Address,
 };
-use chatd_core::{
-    command::backup::Role,
-    features::media::{
-        command::{MediaFile, MediaState, MediaStep},
-        message::{MediaQuery, PAGE_FILES},
-    },
-    level::Feature,
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::media::{MediaQuery, PAGE_FILES};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::backup::Role;
+use chatd_core::schema::command::media::{MediaFile, MediaState, MediaStep};
 use futures_util::future::try_join_all;
 
 use super::{Media, not_found};

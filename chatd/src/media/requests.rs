@@ -7,14 +7,10 @@ use chat_proto::{
     frame::{self, Body},
     ids::UserId,
 };
-use chatd_core::{
-    features::media::{
-        command::{MediaFile, MediaReservation, MediaState, MediaStep},
-        message::{MediaUsage, PAGE_FILES},
-    },
-    level::Feature,
-    message::{Origin, ToSession},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::media::{MediaUsage, PAGE_FILES};
+use chatd_core::rpc::session::{Origin, ToSession};
+use chatd_core::schema::command::media::{MediaFile, MediaReservation, MediaState, MediaStep};
 use futures_util::future::try_join_all;
 
 use super::{

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use chat_objects::{Location, Objects, StoreOptions};
 use chat_proto::media::Address;
-use chatd_core::features::media::command::MediaFile;
+use chatd_core::schema::command::media::MediaFile;
 use url::Url;
 
 use super::{

@@ -1,6 +1,6 @@
 //! The metrics of backups and restores. A node without `backup.url` leaves those of backups at 0.
 
-use chatd_core::command::backup::Backups;
+use chatd_core::schema::command::backup::Backups;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::catalog::metrics;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chatd_core::host::Throttled;
+use chatd_core::runtime::Throttled;
 use prometheus_client::encoding::EncodeLabelSet;
 use serde::{Deserialize, Serialize};
 

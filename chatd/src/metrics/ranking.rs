@@ -2,7 +2,8 @@
 
 use std::sync::atomic::AtomicU64;
 
-use chatd_core::features::ranking::command::RankingModel;
+use chatd_core::features::ranking::evaluation::evaluation;
+use chatd_core::schema::command::ranking::RankingModel;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -46,7 +47,7 @@ const GAUGES: [(&str, &str); 5] = [
 ];
 
 fn values(model: &RankingModel) -> [Option<f64>; GAUGES.len()] {
-    let evaluation = model.evaluation();
+    let evaluation = evaluation(&model);
     let interval = evaluation.and_then(|it| it.gain_interval);
     [
         Some(model.sends as f64),

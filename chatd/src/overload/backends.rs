@@ -10,7 +10,8 @@ use chat_proto::{
     error::{Code, Refusal},
     ids::{SessionId, UserId},
 };
-use chatd_core::{cost::backend::Class, session::AppRateLimiter};
+use chatd_core::rpc::backend_cost::Class;
+use chatd_core::session::AppRateLimiter;
 
 use super::SHED_MS;
 use crate::mailboxes::{Spent, app_hash};

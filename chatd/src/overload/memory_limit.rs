@@ -123,7 +123,7 @@ fn read(path: &Path) -> String {
 pub(super) const EXHAUSTED_PERCENT: u64 = 85;
 
 /// Says how much memory the node needs, while a shard cannot apply its log within the present limit.
-pub(crate) fn describe_missing(memory: &chatd_core::host::MemoryUse) -> Option<String> {
+pub(crate) fn describe_missing(memory: &chatd_core::runtime::MemoryUse) -> Option<String> {
     let needed = memory.missing_bytes()?.saturating_add(bytes()?);
     Some(format!(
         "a shard waits for memory to apply oversized log entries: if this persists, start the node once with a memory limit of {} MiB, and lower it again when the node is ready",

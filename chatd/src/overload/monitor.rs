@@ -3,10 +3,8 @@
 use std::{fs, io, sync::Arc, time::Duration};
 
 use chat_proto::error::{Code, Refusal};
-use chatd_core::{
-    message::{ToSession, Wait},
-    session::AppRateLimiter,
-};
+use chatd_core::rpc::session::{ToSession, Wait};
+use chatd_core::session::AppRateLimiter;
 
 use super::{
     Action, LOOK_MS, Level, Measured, Overload, OverloadSignal, SHED_MS,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use chatd_core::command::backup::Role;
+use chatd_core::schema::command::backup::Role;
 use futures_util::future::{OptionFuture, join3};
 use tokio::time::sleep;
 

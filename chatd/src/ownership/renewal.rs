@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
-use chatd_core::placement::map::SYSTEM;
+use chatd_core::replication::placement::map::SYSTEM;
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep, sleep_until};
 

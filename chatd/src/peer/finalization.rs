@@ -1,6 +1,6 @@
 //! Finalization on one node: the check of all members' versions, and the durable feature level.
 //!
-//! `chatd_core::level` explains how the level of one node spreads to the cluster.
+//! `chatd_core::base::level` explains how the level of one node spreads to the cluster.
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use chat_node::bootstrap::is_called;
 use chat_proto::ids::NodeId;
-use chatd_core::level::{Level, NodeLevel};
+use chatd_core::base::level::{Level, NodeLevel};
 use futures_util::future::join_all;
 use hyper::StatusCode;
 use tokio::time::timeout;

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use chatd_core::{
-    command::settings::SettingsChange, host::ChangeOutcome, level::Feature, placement::map::SYSTEM,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::runtime::ChangeOutcome;
+use chatd_core::schema::settings::SettingsChange;
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};

@@ -6,10 +6,8 @@ use std::{path::Path, sync::Arc, time::Duration};
 use anyhow::{Context as _, Result, anyhow};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair};
 use chat_net::trust::Verifier;
-use chatd_core::{
-    address::Policy,
-    session::{AppRateLimiter, WebPushSettings},
-};
+use chatd_core::base::address::Policy;
+use chatd_core::session::{AppRateLimiter, WebPushSettings};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 
 use super::{admin_port, authentication, cluster, volume};
 use crate::{

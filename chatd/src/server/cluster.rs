@@ -12,11 +12,9 @@ use chat_node::{
     peers::Peers,
     startup::{self, Panicked},
 };
-use chatd_core::{
-    host::HostSettings,
-    level::Level,
-    placement::map::{SYSTEM, ShardMap},
-};
+use chatd_core::base::level::Level;
+use chatd_core::replication::placement::map::{SYSTEM, ShardMap};
+use chatd_core::runtime::HostSettings;
 use logstore::{
     loss,
     segment::{Compression, SegmentOptions},

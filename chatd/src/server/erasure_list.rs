@@ -4,7 +4,8 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
-use chatd_core::{level::Feature, placement::map::SYSTEM};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
 use tokio::time::sleep;
 
 use crate::{

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use chat_proto::{error::Refusal, ids::ShardId};
-use chatd_core::{
-    features::permissions::command::{PolicyChange, home_of},
-    service::{Call, Query, Reply},
-};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::permissions::{PolicyChange, home_of};
 
 use super::role::POLL;
 use crate::{caller::Caller, peer::Membership, settings::Loss};

@@ -7,10 +7,8 @@ use std::{io::Write, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_node::recovery::Survivor;
-use chatd_core::{
-    level::Feature,
-    recovery::{Recovery, is_recovered},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::runtime::recovery::{Recovery, is_recovered};
 use tokio::time::sleep;
 
 use super::{cluster, data::Data, snapshot::ERASURES_DUE};

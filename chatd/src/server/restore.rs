@@ -8,13 +8,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_proto::ids::mix64;
-use chatd_core::{
-    command::{
-        backup::{Provenance, Role},
-        settings::Bootstrap,
-    },
-    level::{Feature, Level},
-};
+use chatd_core::base::level::{Feature, Level};
+use chatd_core::schema::command::backup::{Provenance, Role};
+use chatd_core::schema::settings::Bootstrap;
 use serde::{Deserialize, Serialize};
 
 use super::{cluster, data::Data, erasure_list, lost_shards, role};

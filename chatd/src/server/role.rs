@@ -4,12 +4,10 @@ use std::{fs, sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
 use chat_proto::error::Refusal;
-use chatd_core::{
-    command::backup::{BackupStep, EndBackupJob, Provenance, Role},
-    level::Feature,
-    placement::map::SYSTEM,
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::backup::{BackupStep, EndBackupJob, Provenance, Role};
 use futures_util::future::OptionFuture;
 use tokio::time::sleep;
 

@@ -7,7 +7,9 @@
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use chatd_core::{command::settings::SettingsChange, level::Feature, placement::map::SYSTEM};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::schema::settings::SettingsChange;
 use logstore::{loss, storage::disk::Disk};
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use chat_node::wal_space;
-use chatd_core::{compaction, host::largest_entry_bytes};
+use chatd_core::runtime::{compaction, largest_entry_bytes};
 use logstore::engine::Options;
 
 use crate::settings::Settings;

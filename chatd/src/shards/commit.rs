@@ -14,7 +14,7 @@ use chat_node::{
     message::{ToLog, ToWorker},
     preparer::Prepare,
 };
-use chatd_core::host::ToHost;
+use chatd_core::runtime::ToHost;
 use crossbeam_channel::{Receiver, Sender};
 use logstore::engine::LogError;
 

@@ -13,7 +13,7 @@ use chat_node::{
     message::{ToFlusher, ToLog},
 };
 use chat_proto::ids::ShardId;
-use chatd_core::peer::{Segments, ToNode};
+use chatd_core::rpc::peer::{Segments, ToNode};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use logstore::shard::Retired;
 

@@ -3,7 +3,8 @@
 use std::sync::{Arc, PoisonError, atomic::Ordering};
 
 use chat_node::{message::ToWorker, worker::ReplicaChange};
-use chatd_core::topology::{Topology, split::Stage};
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::split::Stage;
 
 use super::{
     Shards,

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use chat_proto::ids::ShardId;
-use chatd_core::placement::map::SYSTEM;
+use chatd_core::replication::placement::map::SYSTEM;
 use logstore::segment::SEGMENT_DIR;
 
 use super::{Shards, shared::ToThread};

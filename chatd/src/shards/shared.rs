@@ -19,15 +19,18 @@ use chat_node::{
     worker::StorageUse,
 };
 use chat_proto::ids::{NodeId, SessionId, ShardId};
-use chatd_core::{
-    command::settings::SettingsChange,
-    compaction::Layout,
-    host::{ChangeOutcome, MemoryUse, PanicContext, ShardStatus, ToHost, TopologyOutcome},
-    message::{ShardMessage, ToSession},
-    peer::ToNode,
-    shard::walk::{WalkPage, WalkRequest},
-    topology::{Topology, capacity::Footprint, change::TopologyChange},
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::TopologyChange;
+use chatd_core::rpc::between_shards::ShardMessage;
+use chatd_core::rpc::capacity::Footprint;
+use chatd_core::rpc::peer::ToNode;
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::compaction::Layout;
+use chatd_core::runtime::{
+    ChangeOutcome, MemoryUse, PanicContext, ShardStatus, ToHost, TopologyOutcome,
 };
+use chatd_core::schema::settings::SettingsChange;
+use chatd_core::shard::audit::{WalkPage, WalkRequest};
 use crossbeam_channel::{Sender, TrySendError, bounded};
 use tokio::sync::{Notify, watch};
 

@@ -2,7 +2,8 @@
 
 use chat_admin::{DownShard, ShardReport, SnapshotTransfer};
 use chat_proto::ids::NodeId;
-use chatd_core::{host::ShardStatus, placement::map::ShardMap};
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::runtime::ShardStatus;
 
 use crate::metrics::{
     Metrics, Thread,
@@ -340,7 +341,7 @@ mod tests {
 
     fn without_leader(leaderless_ms: Option<u64>) -> NodeStatus {
         let shard = ShardStatus {
-            level: chatd_core::level::Level::INITIAL,
+            level: chatd_core::base::level::Level::INITIAL,
             replica: ReplicaId(1),
             leaderless_ms,
             caught_up: true,

@@ -1,7 +1,9 @@
 //! Reports what the replicas on this node store.
 
 use chat_proto::ids::ShardId;
-use chatd_core::{compaction::Layout, placement::map::SYSTEM, topology::capacity::Footprint};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::capacity::Footprint;
+use chatd_core::runtime::compaction::Layout;
 use crossbeam_channel::Sender;
 
 use super::{Shards, shared::ToThread};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use chat_admin::{DownShard, SnapshotTransfer};
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 use serde::{Deserialize, Serialize};
 
 use super::status::NodeStatus;

@@ -10,15 +10,13 @@ use chat_proto::{
     frame,
     ids::{ClientId, DeviceId, MsgId, UserId},
 };
-use chatd_core::{
-    conversation::page::HistoryFrom,
-    features::messages,
-    host::HostSettings,
-    message::{Attach, Attached, Identity, Origin, Resume, ToSession},
-    placement::map::ShardMap,
-    request::{Read, Request},
-    router,
-};
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::replication::router;
+use chatd_core::rpc::page::HistoryFrom;
+use chatd_core::rpc::request::{Read, Request};
+use chatd_core::rpc::session::{Attach, Attached, Identity, Origin, Resume, ToSession};
+use chatd_core::runtime::HostSettings;
+use chatd_core::schema::command::messages::Send;
 use logstore::{
     engine,
     segment::SegmentOptions,
@@ -177,7 +175,7 @@ impl Node {
             client_msg_id: Bytes::copy_from_slice(&id),
             ..Default::default()
         };
-        let send = messages::command::Send {
+        let send = Send {
             app: "default".into(),
             sender: sender_id.0,
             sender_name: sender.into(),
@@ -387,7 +385,7 @@ fn after_an_accepted_loss_the_generation_and_the_incarnation_are_new() {
     assert_ne!(after.generation, before.generation);
     assert_eq!(after.inbox_head, u64::from(LOST - 1));
     assert!(
-        matches!(after.resumed, chatd_core::message::Resumed::Gap { .. }),
+        matches!(after.resumed, chatd_core::rpc::session::Resumed::Gap { .. }),
         "{after:?}"
     );
     // Its outbox has begun anew: the sender's shard takes what comes now.

@@ -12,12 +12,11 @@ use chat_node::{
     reader::{Read, Work},
     worker::{FromWorker, Worker},
 };
-use chatd_core::{
-    host::{Counters, ToHost},
-    message::{LIST_KEEPS, Now},
-    peer::ToNode,
-    shard::walk::WalkPage,
-};
+use chatd_core::base::time::Now;
+use chatd_core::rpc::peer::ToNode;
+use chatd_core::rpc::session::LIST_KEEPS;
+use chatd_core::runtime::{Counters, ToHost};
+use chatd_core::shard::audit::WalkPage;
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::{

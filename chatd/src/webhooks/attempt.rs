@@ -3,10 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use chat_proto::ids::ShardId;
-use chatd_core::{
-    access::queued::Item,
-    features::queues::command::{Endpoint, Outcome},
-};
+use chatd_core::access::queued::Item;
+use chatd_core::schema::command::queues::{Endpoint, Outcome};
 
 use super::{
     client::Client,

@@ -12,7 +12,7 @@ use chat_net::{
     http::{self, Request, StatusCode, header},
     trust::{self, Verifier},
 };
-use chatd_core::address::Policy;
+use chatd_core::base::address::Policy;
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock;

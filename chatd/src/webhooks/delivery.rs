@@ -9,11 +9,10 @@ use std::{
 };
 
 use chat_proto::{error::Refusal, ids::ShardId};
-use chatd_core::{
-    features::queues::{command::Outcome, lane::Lane},
-    rows::queue::{MAX_BATCH, PUSH_QUEUE},
-    service::{Call, Reply},
-};
+use chatd_core::features::queues::lane::Lane;
+use chatd_core::rpc::service::{Call, Reply};
+use chatd_core::schema::command::queues::Outcome;
+use chatd_core::schema::rows::queue::{MAX_BATCH, PUSH_QUEUE};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 

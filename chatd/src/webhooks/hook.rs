@@ -18,15 +18,12 @@ use chat_proto::{
     ids::SessionId,
     limits::{CONTENT_BYTES, REASON_BYTES},
 };
-use chatd_core::{
-    command::subscription::EventKind,
-    features::queues::command::Endpoint,
-    message::{ToSession, verdict::Verdict},
-    session::{
-        check_content,
-        question::{HookedApps, Question},
-    },
-};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::rpc::verdict::Verdict;
+use chatd_core::schema::command::queues::Endpoint;
+use chatd_core::schema::settings::subscription::EventKind;
+use chatd_core::session::check_content;
+use chatd_core::session::question::{HookedApps, Question};
 use prost::Message as _;
 use serde::Deserialize;
 use tokio::{sync::Semaphore, time::timeout};

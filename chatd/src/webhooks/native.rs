@@ -12,8 +12,10 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_net::trust::Verifier;
 use chat_proto::frame::NativePush;
 use chat_proto::frame::push_subscribe::To;
-use chatd_core::features::queues::command::token_issuer;
-use chatd_core::{access::queued::Item, address::Policy, rows::queue::PushTarget};
+use chatd_core::access::queued::Item;
+use chatd_core::base::address::Policy;
+use chatd_core::schema::command::queues::token_issuer;
+use chatd_core::schema::rows::queue::PushTarget;
 use serde_json::Value;
 
 use super::{client::Client, pushed::Pushed};

@@ -6,9 +6,9 @@ use std::{
 };
 
 use chat_proto::frame::{WebPush, push_subscribe::To};
-use chatd_core::{
-    access::queued::Item, features::queues::command::Outcome, rows::queue::PushTarget,
-};
+use chatd_core::access::queued::Item;
+use chatd_core::schema::command::queues::Outcome;
+use chatd_core::schema::rows::queue::PushTarget;
 use futures_util::future::join_all;
 use tokio::sync::OnceCell;
 

@@ -105,7 +105,7 @@ impl Drop for Place {
 
 #[cfg(test)]
 mod tests {
-    use chatd_core::rows::queue::Failure;
+    use chatd_core::schema::rows::queue::Failure;
 
     use super::*;
 

@@ -7,12 +7,11 @@ use chat_proto::{
     frame::push_subscribe::To,
     ids::{ConversationId, MsgId, ShardId, UserId},
 };
-use chatd_core::{
-    access::queued::Item,
-    command::subscription::EventKind,
-    rows::{moderation::ReportId, queue::QueuedEvent},
-    session::question::Question,
-};
+use chatd_core::access::queued::Item;
+use chatd_core::schema::rows::moderation::ReportId;
+use chatd_core::schema::rows::queue::QueuedEvent;
+use chatd_core::schema::settings::subscription::EventKind;
+use chatd_core::session::question::Question;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;

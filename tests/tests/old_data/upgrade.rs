@@ -13,7 +13,7 @@ use super::*;
 const TOKEN: &str = "the token of an administrator";
 /// The last release without feature levels.
 const UNFINALIZED: &str = "156a033";
-const LEVEL: u64 = chatd_core::level::Level::SUPPORTED.0 as u64;
+const LEVEL: u64 = chatd_core::base::level::Level::SUPPORTED.0 as u64;
 /// A fixture with a topology keeps its peer ports, so only one test at a time can run it.
 static PEER_PORTS: Mutex<()> = Mutex::new(());
 

@@ -9,20 +9,15 @@ use chat_proto::{
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
 
-use super::{
-    masks,
-    visible::{Reader, Stored, frame_of, hide, of_known_message, visible},
-};
-use crate::{
-    codec::Codec,
-    conversation::{
-        channel::Membership,
-        log::{Log, Target},
-    },
-    rows::erasure,
-    shard::{keys::Values as _, progress::progress},
-    store::{ReadRows, Unreadable},
-};
+use super::masks;
+use super::visible::{Reader, Stored, frame_of, hide, of_known_message, visible};
+use crate::base::codec::Codec;
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::schema::rows::channel::Membership;
+use crate::schema::rows::erasure;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::progress::progress;
 
 /// An event that a channel's home has announced. Its content is released only to a member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,29 +9,18 @@ use chat_proto::{
     ids::{DeviceId, GroupId, MsgId, UserId},
 };
 
-use super::{
-    encryption::admit_plaintext,
-    masks,
-    permissions::{DirectSend, check_direct, check_post, check_role, find_moderators},
-    permit::Permit,
-    relations, sanctions,
-};
-use crate::{
-    conversation::{
-        action::Verb,
-        group::{self, Group, Member},
-    },
-    plant::is_planted,
-    rows::{
-        account::revoked_device_key,
-        erasure::{Erased, load_erased},
-    },
-    shard::{
-        keys::{self, Head, Profile, Values},
-        view::{Stepped, refuse},
-    },
-    store::Unreadable,
-};
+use super::encryption::admit_plaintext;
+use super::permissions::{DirectSend, check_direct, check_post, check_role, find_moderators};
+use super::permit::Permit;
+use super::{masks, relations, sanctions};
+use crate::base::plant::is_planted;
+use crate::replication::store::Unreadable;
+use crate::schema::rows::account::revoked_device_key;
+use crate::schema::rows::action::Verb;
+use crate::schema::rows::erasure::{Erased, load_erased};
+use crate::schema::rows::group::{self, Group, Member};
+use crate::schema::rows::keys::{self, Head, Profile, Values};
+use crate::schema::view::{Stepped, refuse};
 
 /// Checks an action. Returns its permit, and what the check has read.
 pub(crate) fn authorize<A: Action>(

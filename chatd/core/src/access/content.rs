@@ -2,23 +2,15 @@
 
 use chat_proto::{error::Code, ids::GroupId};
 
-use super::{
-    authorize::{Action, Actor, GroupAccess, Home, InGroup},
-    encryption::{admit_message, admit_plaintext},
-    permissions::check_post,
-    sanctions::check_not_muted,
-};
-use crate::{
-    command::rules::Rules,
-    conversation::{
-        action::Verb,
-        group::{Group, group_key, member_key},
-    },
-    shard::{
-        keys::Values,
-        view::{Stepped, refuse},
-    },
-};
+use super::authorize::{Action, Actor, GroupAccess, Home, InGroup};
+use super::encryption::{admit_message, admit_plaintext};
+use super::permissions::check_post;
+use super::sanctions::check_not_muted;
+use crate::base::rules::Rules;
+use crate::schema::rows::action::Verb;
+use crate::schema::rows::group::{Group, group_key, member_key};
+use crate::schema::rows::keys::Values;
+use crate::schema::view::{Stepped, refuse};
 
 /// A message to a group.
 #[derive(Clone, Copy, Debug)]

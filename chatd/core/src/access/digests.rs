@@ -4,16 +4,12 @@
 use chat_proto::ids::{GroupId, InboxKey, MsgId, UserId};
 
 use super::masks::Masks;
-use crate::{
-    conversation::{
-        channel::{Index, index_key},
-        group::Group,
-        log::{Log, Target},
-        overlay::Overlay,
-    },
-    shard::keys::{Answered, Values},
-    store::Unreadable,
-};
+use crate::replication::store::Unreadable;
+use crate::schema::rows::channel::{Index, index_key};
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys::{Answered, Values};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::Overlay;
 
 /// The digest of a row whose content is forgotten. It matches every request.
 pub(crate) const FORGOTTEN: u64 = 0;

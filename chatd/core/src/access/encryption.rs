@@ -2,10 +2,8 @@
 
 use chat_proto::error::Code;
 
-use crate::{
-    conversation::group::Group,
-    shard::view::{Stepped, refuse},
-};
+use crate::schema::rows::group::Group;
+use crate::schema::view::{Stepped, refuse};
 
 /// Decides whether a group takes a message. `epoch` is absent if the content is not encrypted.
 pub(super) fn admit_message(group: &Group, epoch: Option<u64>) -> Stepped<()> {

@@ -2,13 +2,9 @@
 
 use chat_proto::error::{Code, Refusal};
 
-use crate::{
-    command::{
-        subscription::{EventKind, Subscription},
-        veto::Veto,
-    },
-    shard::view::{Stepped, View, refuse},
-};
+use crate::schema::command::veto::Veto;
+use crate::schema::settings::subscription::{EventKind, Subscription};
+use crate::schema::view::{Stepped, View, refuse};
 
 /// Refuses a new request that its session has vetoed, or that has missed its app's hook.
 pub(crate) fn check_verdict(

@@ -14,25 +14,17 @@ use chat_proto::{
 };
 use prost::Message;
 
-use crate::{
-    conversation::{
-        channel::{Index, index_key},
-        group::{Group, load_join_id},
-        log::{Log, Target},
-    },
-    level::Feature,
-    rows::{
-        erasure::{self, Erased},
-        family,
-        level::has_feature,
-        moderation::{DeletedGroup, deleted_key},
-    },
-    shard::{
-        keys::{self, Avatar, Conversation, Profile, Values},
-        progress::progress,
-    },
-    store::Unreadable,
-};
+use crate::base::level::Feature;
+use crate::replication::store::Unreadable;
+use crate::schema::rows::channel::{Index, index_key};
+use crate::schema::rows::erasure::{self, Erased};
+use crate::schema::rows::family;
+use crate::schema::rows::group::{Group, load_join_id};
+use crate::schema::rows::keys::{self, Avatar, Conversation, Profile, Values};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::moderation::{DeletedGroup, deleted_key};
+use crate::schema::rows::progress::progress;
+use crate::schema::rows::settings::has_feature;
 
 /// Separates the two user names of which clients make the name of an encrypted direct conversation.
 const NAME_SEPARATOR: &str = " & ";

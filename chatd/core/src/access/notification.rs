@@ -12,26 +12,17 @@ use chat_proto::{
     ids::{ConversationId, DeviceId, GroupId, UserId},
 };
 
-use super::{Reader, Stored, queued::Item, relations, sanctions, visible};
-use crate::{
-    access::masks,
-    command::subscription::EventKind,
-    conversation::{
-        channel,
-        marks::{self, Mark},
-    },
-    level::Feature,
-    rows::{
-        account::{is_muted, is_set},
-        erasure,
-        queue::{PUSH_QUEUE, PushTarget, QueuedEvent, subscriptions},
-    },
-    shard::{
-        keys::{self, Device, Profile, Values as _},
-        settings,
-    },
-    store::{ReadRows, Unreadable},
-};
+use super::queued::Item;
+use super::{Reader, Stored, masks, relations, sanctions, visible};
+use crate::base::level::Feature;
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::schema::rows::account::{is_muted, is_set};
+use crate::schema::rows::keys::{self, Device, Profile, Values as _};
+use crate::schema::rows::marks::{self, Mark};
+use crate::schema::rows::queue::{PUSH_QUEUE, PushTarget, QueuedEvent, subscriptions};
+use crate::schema::rows::settings::current;
+use crate::schema::rows::{channel, erasure};
+use crate::schema::settings::subscription::EventKind;
 
 /// The most bytes of a text that a notification carries.
 const PREVIEW_BYTES: usize = 256;
@@ -182,7 +173,7 @@ pub(crate) fn find_app(
     } else {
         Feature::Extras
     };
-    if !settings::current(store)?.is_some_and(|it| it.level().has(feature)) {
+    if !current(store)?.is_some_and(|it| it.level().has(feature)) {
         return Ok(String::new());
     }
     let owner: Profile = store.load(&keys::profile(user.key()))?.unwrap_or_default();

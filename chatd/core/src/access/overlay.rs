@@ -9,19 +9,13 @@ use chat_proto::{
 };
 use prost::Message;
 
-use super::{
-    masks,
-    reactions::{are_erased, recount},
-};
-use crate::{
-    conversation::{
-        log::{Log, Target},
-        overlay::{Overlay, Reactions},
-    },
-    plant::is_planted,
-    shard::keys::Values as _,
-    store::{Key, ReadRows, Unreadable},
-};
+use super::masks;
+use super::reactions::{are_erased, recount};
+use crate::base::plant::is_planted;
+use crate::replication::store::{Key, ReadRows, Unreadable};
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::{Overlay, Reactions};
 
 /// The parts of an event of `log` that operations have changed for this reader, or `None` if they have
 /// changed nothing. An erased message is shown as a deleted one.

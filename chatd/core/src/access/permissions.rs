@@ -6,21 +6,17 @@ use chat_proto::{
     ids::{MsgId, UserId},
 };
 
-use crate::{
-    command::{rules::Rules, subscription::Subscription},
-    conversation::group::{Group, Member},
-    level::Feature,
-    rows::{
-        erasure::load_erased,
-        family,
-        level::has_feature,
-        policy::{Right, load_policy, restricted_bit},
-    },
-    shard::{
-        keys::{self, Values, values::Named},
-        view::{Stepped, View, refuse},
-    },
-};
+use crate::base::level::Feature;
+use crate::base::rules::Rules;
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::family;
+use crate::schema::rows::group::{Group, Member};
+use crate::schema::rows::keys::values::Named;
+use crate::schema::rows::keys::{self, Values};
+use crate::schema::rows::policy::{Right, load_policy, restricted_bit};
+use crate::schema::rows::settings::has_feature;
+use crate::schema::settings::subscription::Subscription;
+use crate::schema::view::{Stepped, View, refuse};
 
 /// The time after its commit during which a message may still be on its way to its author's inbox.
 const IN_TRANSIT_MS: u64 = 5_000;

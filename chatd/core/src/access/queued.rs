@@ -5,31 +5,24 @@ use bytes::Bytes;
 use chat_proto::{
     body::{self, Body},
     event::Header,
+    frame::push_subscribe::To,
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
 
-use super::{
-    masks::{Masks, redacted, without_edit, without_reaction},
-    reactions::are_deleted,
-};
-use crate::{
-    command::subscription::EventKind,
-    conversation::{
-        group::{self, Group},
-        log::{Log, Target},
-        overlay::Overlay,
-    },
-    plant::is_planted,
-    rows::{
-        erasure,
-        queue::{Failure, PushTarget, QueuedEvent},
-    },
-    shard::{
-        keys::{self, Values},
-        progress::progress,
-    },
-    store::{Key, ReadRows, Row, Unreadable},
-};
+use super::masks::{Masks, redacted, without_edit, without_reaction};
+use super::reactions::are_deleted;
+use crate::base::plant::is_planted;
+use crate::replication::store::{Key, ReadRows, Row, Unreadable};
+use crate::schema::command::queues::Outcome;
+use crate::schema::command::queues::{DEFERRAL_MS, LEASE_MS};
+use crate::schema::rows::erasure;
+use crate::schema::rows::group::{self, Group};
+use crate::schema::rows::keys::{self, Values};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::rows::progress::progress;
+use crate::schema::rows::queue::{Failure, PushTarget, QueuedEvent};
+use crate::schema::settings::subscription::EventKind;
 
 /// A queued event as a webhook, a notification or a list may show it. Only `Item::new` creates one
 /// with content.
@@ -216,4 +209,54 @@ fn newest_edit(
     }
     let header = masks.rows.header(&target.log.event(overlay.edit_seq))?;
     Ok(header.and_then(|it| Some(Header::decode(&it).ok()?.msg_id.0)))
+}
+
+impl Item {
+    /// A key that the events of one conversation share. Notifications have one for each recipient.
+    #[must_use]
+    pub const fn conversation(&self) -> u64 {
+        let event = &self.event;
+        let other = if event.group == 0 {
+            event.sender
+        } else {
+            event.group
+        };
+        other.wrapping_add(event.recipient)
+    }
+
+    /// The outcome that lets later events pass this one without an attempt. It needs `Batch::accepts_leases`.
+    #[must_use]
+    pub fn deferral(&self) -> Outcome {
+        Outcome {
+            wait_ms: DEFERRAL_MS,
+            ..self.lease()
+        }
+    }
+
+    /// The outcome of an attempt that failed with `error`, or succeeded without one.
+    #[must_use]
+    pub fn outcome(&self, error: Option<String>) -> Outcome {
+        const MAX_ERROR_CHARS: usize = 200;
+        // The first outcome hands these over, and their webhook has retries of its own.
+        let native = self.targets.iter().filter(|target| {
+            self.failure.is_none() && matches!(target.subscription.to, Some(To::Native(_)))
+        });
+        Outcome {
+            native: native.map(|target| target.device).collect(),
+            number: self.number,
+            attempts: self.failure.as_ref().map_or(0, |failure| failure.attempts),
+            error: error.map(|error| error.chars().take(MAX_ERROR_CHARS).collect()),
+            ..Outcome::default()
+        }
+    }
+
+    /// The outcome of an attempt that is still in flight. It needs `Batch::accepts_leases`.
+    #[must_use]
+    pub fn lease(&self) -> Outcome {
+        Outcome {
+            is_lease: true,
+            wait_ms: LEASE_MS,
+            ..self.outcome(Some("the attempt is in flight".into()))
+        }
+    }
 }

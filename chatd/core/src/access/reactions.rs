@@ -4,16 +4,13 @@
 use chat_proto::ids::{MsgId, UserId};
 
 use super::masks::Masks;
-use crate::{
-    conversation::{
-        log::Target,
-        overlay::{Overlay, Reactions},
-    },
-    level::Feature,
-    rows::{erasure, level::has_feature},
-    shard::keys::{self, Values},
-    store::{Key, Range, Row, Unreadable},
-};
+use crate::base::level::Feature;
+use crate::replication::store::{Key, Range, Row, Unreadable};
+use crate::schema::rows::erasure;
+use crate::schema::rows::keys::{self, Values};
+use crate::schema::rows::log::Target;
+use crate::schema::rows::overlay::{Overlay, Reactions};
+use crate::schema::rows::settings::has_feature;
 
 /// A message with more reactions keeps its counts, which name nobody, so that a page of popular messages
 /// stays cheap to read.

@@ -5,19 +5,12 @@ use chat_proto::{
     ids::{GroupId, InboxKey, UserId},
 };
 
-use crate::{
-    conversation::group,
-    rows::{
-        block::{BLOCKED_BY, BLOCKS, key as block},
-        erasure::{self, Erased, erased_key},
-    },
-    shard::{
-        compaction,
-        keys::{self, Head, Profile, Values},
-        view::{Stepped, Stop, refuse},
-    },
-    store::Unreadable,
-};
+use crate::replication::store::Unreadable;
+use crate::schema::rows::block::{BLOCKED_BY, BLOCKS, key as block};
+use crate::schema::rows::erasure::{self, Erased, erased_key};
+use crate::schema::rows::keys::{self, Head, Profile, Values};
+use crate::schema::rows::{group, progress};
+use crate::schema::view::{Stepped, Stop, refuse};
 
 /// The profile of a user who has an inbox in this app. A user of another app is not found, so that ids
 /// cannot be probed.
@@ -84,7 +77,7 @@ pub(crate) fn separates(
 
 /// Whether the owner of an inbox is being erased.
 pub(crate) fn is_closed(rows: &impl Values, inbox: InboxKey) -> Result<bool, Unreadable> {
-    Ok(compaction::progress(rows)?.closed_users > 0
+    Ok(progress::progress(rows)?.closed_users > 0
         && rows
             .load::<Erased>(&erased_key(inbox))?
             .is_some_and(|it| it.is_closed))

@@ -2,17 +2,14 @@
 
 use chat_proto::ids::UserId;
 
-use super::{
-    authorize::{Action, Actor},
-    permissions::check_right,
-    sanctions,
-};
-use crate::{
-    command::rules::Rules,
-    conversation::group::Group,
-    rows::policy::Right,
-    shard::{keys::Values, view::Stepped},
-};
+use super::authorize::{Action, Actor};
+use super::permissions::check_right;
+use super::sanctions;
+use crate::base::rules::Rules;
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys::Values;
+use crate::schema::rows::policy::Right;
+use crate::schema::view::Stepped;
 
 /// Something that an app can reserve for its backend. The target is the right that it needs.
 #[derive(Clone, Copy, Debug)]

@@ -8,12 +8,11 @@ use chat_proto::{
 };
 
 use super::masks::{self, Masks};
-use crate::{
-    conversation::group::Group,
-    rows::moderation::{GroupSanction, Reported, sanction_key},
-    shard::{keys::Values, view::Stepped},
-    store::Unreadable,
-};
+use crate::replication::store::Unreadable;
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys::Values;
+use crate::schema::rows::moderation::{GroupSanction, Reported, sanction_key};
+use crate::schema::view::Stepped;
 
 /// Whether a ban or a mute holds at this time.
 pub(crate) const fn holds(sanction: &Sanction, now_ms: u64) -> bool {

@@ -17,22 +17,19 @@ use chat_proto::{
     overlay::placeholder,
 };
 
-use super::{authorize::GroupAccess, masks, overlay};
-use crate::{
-    codec::Codec,
-    conversation::{
-        channel::{Index, hiding_key, index_key},
-        log::Log,
-    },
-    plant::is_planted,
-    rows::{erasure, family},
-    shard::keys::Values,
-    store::{Key, ReadRows, Row, Unreadable},
-};
+use super::authorize::GroupAccess;
+use super::{masks, overlay};
+use crate::base::codec::Codec;
+use crate::base::plant::is_planted;
+use crate::replication::store::{Key, ReadRows, Row, Unreadable};
+use crate::schema::rows::channel::{Index, hiding_key, index_key};
+use crate::schema::rows::keys::Values;
+use crate::schema::rows::log::Log;
+use crate::schema::rows::{erasure, family};
 
 /// An event as a log stores it. Its content is released only through [`visible`].
 #[derive(Clone, Debug)]
-pub(crate) struct Stored(pub(super) Event);
+pub(crate) struct Stored(pub(crate) Event);
 
 impl Stored {
     /// Opens a row of an inbox or of a group's log.

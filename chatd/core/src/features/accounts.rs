@@ -2,9 +2,7 @@
 
 pub(crate) mod apply;
 pub mod check;
-pub mod command;
 pub(crate) mod leader;
-pub mod message;
 pub mod read;
 pub(crate) mod request;
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! subscriptions are decided. No read shows that row to a client. Sessions apply blocks in groups.
 
 pub(crate) mod apply;
-pub mod command;
 pub(crate) mod leader;
 pub(crate) mod read;
 pub(crate) mod request;

@@ -3,7 +3,6 @@
 //! Each shard lists its own users and groups by their time of creation, and the server API merges the lists.
 
 pub(crate) mod apply;
-pub mod command;
 pub(crate) mod read;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,6 @@
 //! Groups: their members and roles, and the fan-out of their messages.
 
 pub(crate) mod apply;
-pub mod command;
 pub(crate) mod commits;
 pub(crate) mod data;
 pub(crate) mod naming;

@@ -6,7 +6,6 @@
 //! commands with a flag. Nothing that is imported causes a webhook or a notification.
 
 pub(crate) mod apply;
-pub mod command;
 pub mod request;
 #[cfg(test)]
 pub(super) mod tests;

@@ -1,11 +1,9 @@
 //! The rows of uploaded files and their users' quotas. The daemon stores the bytes.
 
 pub(crate) mod apply;
-pub mod command;
-pub mod message;
 pub mod read;
 pub(crate) mod request;
-pub(crate) mod rows;
+mod rows;
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 //! writes nothing here, because a count checks the overlay of each message.
 
 pub(crate) mod apply;
-pub(crate) mod read;
+pub(super) mod read;
 mod rows;
 
 #[cfg(test)]

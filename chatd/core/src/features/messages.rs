@@ -1,7 +1,6 @@
 //! Direct messages, and the list of a user's conversations.
 
 pub(crate) mod apply;
-pub mod command;
 pub(crate) mod conversations;
 pub mod request;
 

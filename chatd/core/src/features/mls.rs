@@ -3,7 +3,6 @@
 //! one could not.
 
 pub(crate) mod apply;
-pub mod command;
 pub(crate) mod read;
 pub(crate) mod request;
 pub mod rows;

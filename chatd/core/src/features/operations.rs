@@ -1,8 +1,6 @@
 //! Edits, deletions and reactions, which the protocol calls operations.
 
 pub(crate) mod apply;
-pub mod command;
-mod direction;
 pub(crate) mod read;
 pub(crate) mod request;
 #[cfg(test)]

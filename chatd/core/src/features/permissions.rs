@@ -2,7 +2,6 @@
 //! from before a member's join. `access::permissions` has the rules that read them.
 
 pub(crate) mod apply;
-pub mod command;
 pub(crate) mod earlier;
 pub(crate) mod request;
 #[cfg(test)]

@@ -2,10 +2,8 @@
 //! API.
 
 pub(crate) mod apply;
-pub mod command;
 pub mod lane;
 pub(crate) mod leader;
-pub mod message;
 pub(crate) mod read;
 pub(crate) mod request;
 

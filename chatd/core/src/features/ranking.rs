@@ -6,18 +6,11 @@
 
 pub mod activity;
 pub(crate) mod apply;
-pub mod command;
 pub mod evaluation;
 pub mod features;
-pub mod message;
 pub mod model;
 pub mod read;
 pub(crate) mod sampler;
-
-pub use evaluation::Evaluation;
-pub(crate) use features::{Activity, DAY_MS, MONTH_MS};
-pub use features::{FEATURE_NAMES, Features};
-pub use model::order;
 
 #[cfg(test)]
 mod tests;

@@ -4,15 +4,10 @@
 //! The [`pager`] merges all of a user's logs by time. Before feature level 5, a page [covers one log](read), and the
 //! client merges them.
 
-pub mod cursor;
-pub mod message;
-pub mod pager;
 pub mod read;
 pub(crate) mod request;
-pub mod round;
 pub mod scan;
 mod searcher;
-mod span;
 pub mod visit;
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //! and in both inboxes of a direct conversation, so a reply writes nothing more for each member.
 
 pub(crate) mod apply;
-pub mod command;
 pub(crate) mod outline;
 pub(crate) mod read;
 pub(crate) mod request;

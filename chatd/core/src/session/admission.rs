@@ -7,8 +7,12 @@ use chat_proto::{
     ids::ClientId,
 };
 
-use super::{interface::Output, order::MAX_OWED, state::Session, work::Work};
-use crate::message::{Identity, Now};
+use super::interface::Output;
+use super::order::MAX_OWED;
+use super::state::Session;
+use super::work::Work;
+use crate::base::time::Now;
+use crate::rpc::session::Identity;
 
 impl Session {
     pub(crate) fn check_req(&self, req: u32) -> Result<(), Refusal> {

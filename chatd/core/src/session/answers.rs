@@ -12,20 +12,16 @@ use chat_proto::{
     limits::{EVENT_BATCH, EVENT_BATCH_BYTES},
 };
 
-use super::{
-    description::{Description, describe_frame},
-    hook,
-    interface::{Output, VoiceOutput},
-    listener, sanctions,
-    state::{Session, State},
-    work::{Pending, Waiting},
-};
-use crate::{
-    cost,
-    message::{Attached, Now, ToSession},
-    request::Request,
-    router,
-};
+use super::description::{Description, describe_frame};
+use super::interface::{Output, VoiceOutput};
+use super::state::{Session, State};
+use super::work::{Pending, Waiting};
+use super::{hook, listener, sanctions};
+use crate::base::time::Now;
+use crate::replication::router;
+use crate::rpc::cost;
+use crate::rpc::request::Request;
+use crate::rpc::session::{Attached, ToSession};
 
 impl Session {
     /// Handles the refusal of a request by its shard or by a full queue.

@@ -9,10 +9,8 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{
-    bucket::{Bucket, Rate},
-    cost,
-};
+use crate::base::bucket::{Bucket, Rate};
+use crate::rpc::cost;
 
 /// An app's burst, in seconds of its rate.
 const BURST_S: u64 = 2;

@@ -201,7 +201,7 @@ fn extras(content: &frame::Content) -> Result<(), Refusal> {
         .try_for_each(|it| file("moreFiles", it))
 }
 
-/// Whether a content needs [`crate::level::Feature::Extras`].
+/// Whether a content needs [`crate::base::level::Feature::Extras`].
 pub(crate) fn has_extras(content: Option<&frame::Content>) -> bool {
     content.is_some_and(|it| it.extras.is_some())
 }

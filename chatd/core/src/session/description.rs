@@ -5,7 +5,7 @@ use chat_proto::{
     ids::{ConversationId, GroupId},
 };
 
-use crate::cost;
+use crate::rpc::cost;
 
 /// How a frame is sent and charged.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,18 +3,15 @@
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
-use super::{
-    interface::Output,
-    listener,
-    parts::{Parts, Received},
-    state::{Session, State},
-};
-use crate::{
-    level::Feature,
-    message::{Identity, Now},
-    placement::map::ShardMap,
-    request::{Request, ToShard},
-};
+use super::interface::Output;
+use super::listener;
+use super::parts::{Parts, Received};
+use super::state::{Session, State};
+use crate::base::level::Feature;
+use crate::base::time::Now;
+use crate::replication::placement::map::ShardMap;
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::session::Identity;
 
 impl Session {
     pub(super) fn change_map(&mut self, now: Now, map: Arc<ShardMap>, out: &mut Vec<Output>) {

@@ -6,18 +6,15 @@ use chat_proto::{
     limits::Limits,
 };
 
-use super::{
-    check,
-    interface::Output,
-    state::Session,
-    work::{Pending, Waiting},
-};
-use crate::{
-    level::Feature,
-    message::{Identity, Now, Origin},
-    request::{ConversationRead, GroupRead, Read, Request, ToShard},
-    router,
-};
+use super::check;
+use super::interface::Output;
+use super::state::Session;
+use super::work::{Pending, Waiting};
+use crate::base::level::Feature;
+use crate::base::time::Now;
+use crate::replication::router;
+use crate::rpc::request::{ConversationRead, GroupRead, Read, Request, ToShard};
+use crate::rpc::session::{Identity, Origin};
 
 /// The most reads that wait for bulk credits. One more is OVERLOADED.
 const MAX_WAITING_READS: usize = 16;

@@ -11,16 +11,13 @@ use chat_proto::{
     limits::{Limits, VERSIONS},
 };
 
-use super::{
-    interface::Output,
-    state::{MAX_CREDITS, Session, State},
-};
-use crate::{
-    access::check_issued,
-    cost,
-    level::Feature,
-    message::{Attached, Identity, Now, Resume, Resumed},
-};
+use super::interface::Output;
+use super::state::{MAX_CREDITS, Session, State};
+use crate::access::check_issued;
+use crate::base::level::Feature;
+use crate::base::time::Now;
+use crate::rpc::cost;
+use crate::rpc::session::{Attached, Identity, Resume, Resumed};
 
 /// The size of a resume token: a generation (u32) and 16 bytes of MAC.
 const RESUME_TOKEN_BYTES: usize = 20;

@@ -12,19 +12,17 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::{exchange::Served, question::Question, sanctions::check_not_muted};
-use crate::{
-    conversation::action::Verb,
-    level::Feature,
-    message::{Now, verdict::Verdict},
-    request::{Request, ToShard},
-    session::{
-        exchange::Exchange,
-        interface::Output,
-        state::Session,
-        work::{Held, Pending},
-    },
-};
+use super::exchange::{Exchange, Served};
+use super::interface::Output;
+use super::question::Question;
+use super::sanctions::check_not_muted;
+use super::state::Session;
+use super::work::{Held, Pending};
+use crate::base::level::Feature;
+use crate::base::time::Now;
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::verdict::Verdict;
+use crate::schema::rows::action::Verb;
 
 /// Charges a request, and submits it once the hook has decided about it and those before it.
 pub(crate) fn submit_request(ex: &mut Exchange<'_>, pending: Pending, mut to: ToShard) {

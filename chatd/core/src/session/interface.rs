@@ -10,16 +10,12 @@ use chat_proto::{
     capability::Capability, codec::BadRequest, error::Refusal, frame::Frame, limits::Limits,
 };
 
-use super::{
-    app_rate_limiter::AppRateLimiter,
-    question::{HookedApps, Question},
-};
-use crate::{
-    address::Policy,
-    message::{Identity, ToSession},
-    placement::map::ShardMap,
-    request::ToShard,
-};
+use super::app_rate_limiter::AppRateLimiter;
+use super::question::{HookedApps, Question};
+use crate::base::address::Policy;
+use crate::replication::placement::map::ShardMap;
+use crate::rpc::request::ToShard;
+use crate::rpc::session::{Identity, ToSession};
 
 /// An event that a session handles.
 #[derive(Debug)]

@@ -8,19 +8,14 @@ use chat_proto::{
     limits::VOICE_LATE_MS,
 };
 
+use super::interface::{Output, VoiceOutput};
+use super::state::Session;
 use super::voice::{Grant, Speaking};
-use crate::{
-    message::{
-        Now, Origin,
-        voice::{Packet, VoiceCall, VoiceVerb},
-    },
-    request::{Request, ToShard},
-    router,
-    session::{
-        interface::{Output, VoiceOutput},
-        state::Session,
-    },
-};
+use crate::base::time::Now;
+use crate::replication::router;
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::session::Origin;
+use crate::rpc::voice::{Packet, VoiceCall, VoiceVerb};
 
 /// Writes a packet for a listening client, unless it is stale or has waited too long.
 pub(crate) fn play(session: &mut Session, now: Now, packet: &Packet, out: &mut Vec<Output>) {

@@ -22,7 +22,7 @@ use chat_proto::{
     ids::{ClientId, ConversationId},
 };
 
-use crate::message::Now;
+use crate::base::time::Now;
 
 /// How long a conversation waits for the retry of its first failed message. It exceeds every retry delay
 /// except that of the limit on new inboxes.
@@ -220,7 +220,7 @@ impl Lanes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::monotonic;
+    use crate::runtime::fixtures::monotonic;
 
     const NOW: Now = monotonic(7);
     const HERE: ConversationId = ConversationId(7);

@@ -9,12 +9,11 @@ use chat_proto::{
     limits::EVENT_BATCH_BYTES,
 };
 
-use crate::{
-    conversation::page::{Space, cursor_at},
-    features::search::pager::Pager,
-    message::{Part, SortedPage, parts::permute, unread::FoundThreads},
-    shard::keys::word,
-};
+use super::search_pager::Pager;
+use crate::rpc::page::{Space, cursor_at};
+use crate::rpc::parts::{Part, SortedPage, permute};
+use crate::rpc::unread::FoundThreads;
+use crate::schema::rows::keys::word;
 
 /// A read that waits for parts.
 #[derive(Debug)]

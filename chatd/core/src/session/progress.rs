@@ -15,14 +15,14 @@ use chat_proto::{
     ids::{ConversationId, MsgId, ShardId, UserId},
 };
 
+use super::restrictions::Restrictions;
 use super::vouching::Vouching;
-use crate::{
-    access::restrictions::Restrictions,
-    level::{Feature, Level},
-    message::{Now, Resume, ToSession, restriction::Restriction},
-    placement::map::ShardMap,
-    request::{Class, Request, ToShard},
-};
+use crate::base::level::{Feature, Level};
+use crate::base::time::Now;
+use crate::replication::placement::map::ShardMap;
+use crate::rpc::request::{Class, Request, ToShard};
+use crate::rpc::restriction::Restriction;
+use crate::rpc::session::{Resume, ToSession};
 
 /// How long an unanswered request is retried before the client is told to try again. The session itself
 /// waits longer. An unresponsive leader is detected after 1.5 s, so the client learns of it within 2 s.
@@ -429,7 +429,8 @@ impl Unanswered {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{fixtures::simulated::nth, message::Origin};
+    use crate::rpc::session::Origin;
+    use crate::runtime::fixtures::simulated::nth;
 
     /// The per-session limit alone would let memory grow with the number of sessions.
     #[test]

@@ -13,7 +13,7 @@ use chat_proto::{
     ids::{ClientId, ConversationId},
 };
 
-use crate::message::Identity;
+use crate::rpc::session::Identity;
 
 /// A request that waits for its app's hook.
 #[derive(Clone, Debug)]

@@ -13,11 +13,10 @@ use chat_proto::{
     limits::Limits,
 };
 
-use crate::{
-    bucket::Bucket,
-    cost::device_rate,
-    message::{Allowance, Now, Wait},
-};
+use crate::base::bucket::Bucket;
+use crate::base::time::Now;
+use crate::rpc::cost::device_rate;
+use crate::rpc::session::{Allowance, Wait};
 
 /// Spending is reported to the shard whenever it reaches the burst divided by this.
 const PARTS: u64 = 8;
@@ -305,7 +304,8 @@ fn refusal(code: Code, why: &str, wait_ms: u32) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{cost, fixtures::monotonic};
+    use crate::rpc::cost;
+    use crate::runtime::fixtures::monotonic;
 
     /// Refused frames cost CPU too, so a flood of them must be throttled even if it contains PINGs.
     #[test]

@@ -20,18 +20,15 @@ use chat_proto::{
     ids::{ConversationId, GroupId, ShardId},
 };
 
-use super::{
-    interface::Output,
-    listener,
-    progress::RetryState,
-    state::{Session, State},
-};
-use crate::{
-    level::Feature,
-    message::{Attach, Attached, Now, Origin, Reattach as Before, Resume, Resumed},
-    request::{GroupRead, Request, ToShard},
-    router,
-};
+use super::interface::Output;
+use super::listener;
+use super::progress::RetryState;
+use super::state::{Session, State};
+use crate::base::level::Feature;
+use crate::base::time::Now;
+use crate::replication::router;
+use crate::rpc::request::{GroupRead, Request, ToShard};
+use crate::rpc::session::{Attach, Attached, Origin, Reattach as Before, Resume, Resumed};
 
 /// The retry interval for a shard whose leader is unknown.
 const RETRY_MS: u64 = 300;

@@ -5,11 +5,10 @@ use chat_proto::{
     error::{Code, Refusal},
 };
 
-use crate::{
-    access::sanctions,
-    message::Now,
-    session::{exchange::Served, state::Session},
-};
+use super::exchange::Served;
+use super::state::Session;
+use crate::access::sanctions;
+use crate::base::time::Now;
 
 /// Refuses a user who is muted in the whole app.
 pub(crate) fn check_not_muted(session: &Session, now: Now) -> Served {

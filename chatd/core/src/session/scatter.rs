@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 
 use chat_proto::{frame::Body, ids::ShardId};
 
-use super::{
-    interface::Output,
-    parts::{Parts, Received},
-    state::Session,
-};
-use crate::{
-    conversation::page::Space,
-    cost,
-    message::{Now, Origin, Part, PartRead, parts::split_by_home},
-    request::{GroupRead, Read, Request, ToShard},
-};
+use super::interface::Output;
+use super::parts::{Parts, Received};
+use super::state::Session;
+use crate::base::time::Now;
+use crate::rpc::cost;
+use crate::rpc::page::Space;
+use crate::rpc::parts::{Part, PartRead, split_by_home};
+use crate::rpc::request::{GroupRead, Read, Request, ToShard};
+use crate::rpc::session::Origin;
 
 /// How a read continues after a shard's part.
 enum Next {

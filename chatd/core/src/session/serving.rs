@@ -1,5 +1,4 @@
-//! Meters the frames of an attached client, serves those that concern the session itself, and passes the
-//! others to their features.
+//! Meters the frames of an attached client, and serves those that concern the session itself.
 
 use chat_proto::{
     capability::Capability,
@@ -9,16 +8,33 @@ use chat_proto::{
     ids::UserId,
 };
 
-use super::{
-    exchange::{Exchange, Served},
-    interface::Output,
-    rate_limiter::Verdict,
-    state::{MAX_CREDITS, Session, State},
-};
-use crate::{cost, features, message::Now, request::Request};
+use super::exchange::Served;
+use super::interface::Output;
+use super::rate_limiter::Verdict;
+use super::state::{MAX_CREDITS, Session, State};
+use crate::base::time::Now;
+use crate::rpc::cost;
+use crate::rpc::request::Request;
+
+/// A frame that the session leaves to a feature, with its request number.
+pub(crate) type FeatureFrame = (u32, Body, Meter);
+
+/// What the rate limiter knew of a frame before it was served.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Meter {
+    /// The frame is a signal, which is charged in advance.
+    Signal(Verdict),
+    /// The session had spent so many units. A frame that adds none counts as refused.
+    Spent(u64),
+}
 
 impl Session {
-    pub(super) fn frame(&mut self, now: Now, frame: Frame, out: &mut Vec<Output>) {
+    pub(super) fn frame(
+        &mut self,
+        now: Now,
+        frame: Frame,
+        out: &mut Vec<Output>,
+    ) -> Option<FeatureFrame> {
         let Frame { req, body } = frame;
         match (&self.state, body) {
             (State::Hello { .. }, Some(Body::Hello(hello))) => self.hello(now, hello, out),
@@ -26,35 +42,46 @@ impl Session {
                 let meant_bytes = body.as_ref().map_or(0, Body::encoded_len);
                 self.rate_limiter
                     .decoded(self.frame_bytes as usize, meant_bytes);
-                let verdict = if let Some(Body::Voice(voice)) = body {
-                    features::serve_audio(
-                        &mut Exchange {
-                            session: self,
-                            now,
-                            req,
-                            out,
-                        },
-                        voice,
-                    )
-                } else if let Some(units) = body.as_ref().and_then(signal) {
-                    let verdict = self.rate_limiter.signal(&self.settings.limits, now, units);
-                    self.serve(now, req, body, out);
-                    verdict
-                } else {
-                    let spent = self.rate_limiter.total();
-                    self.serve(now, req, body, out);
-                    if self.rate_limiter.total() == spent {
-                        Verdict::Refused
-                    } else {
-                        Verdict::Served
+                let meter = match body.as_ref().and_then(signal) {
+                    Some(units) => {
+                        Meter::Signal(self.rate_limiter.signal(&self.settings.limits, now, units))
                     }
+                    None => Meter::Spent(self.rate_limiter.total()),
                 };
-                self.rate_limiter
-                    .record_frame(verdict, std::mem::take(&mut self.frame_bytes) as usize);
+                let served = match self.serve(now, req, body, out) {
+                    Ok(Some(body)) => return Some((req, body, meter)),
+                    served => served.map(drop),
+                };
+                let verdict = self.conclude(req, served, meter, out);
+                self.record_frame(verdict);
             }
             (State::Hello { .. }, _) => self.unexpected("HELLO must come first", out),
             _ => self.unexpected("only HELLO may come before WELCOME, and only once", out),
         }
+        None
+    }
+
+    /// Writes the refusal of a frame that was served, and returns how the frame counts for the rate limiter.
+    pub(crate) fn conclude(
+        &mut self,
+        req: u32,
+        served: Served,
+        meter: Meter,
+        out: &mut Vec<Output>,
+    ) -> Verdict {
+        if let Err(refusal) = served {
+            self.refuse(req, refusal, out);
+        }
+        match meter {
+            Meter::Signal(verdict) => verdict,
+            Meter::Spent(before) if self.rate_limiter.total() == before => Verdict::Refused,
+            Meter::Spent(_) => Verdict::Served,
+        }
+    }
+
+    pub(crate) fn record_frame(&mut self, verdict: Verdict) {
+        let bytes = std::mem::take(&mut self.frame_bytes) as usize;
+        self.rate_limiter.record_frame(verdict, bytes);
     }
 
     pub(super) fn bad_request(&mut self, bad: BadRequest, out: &mut Vec<Output>) {
@@ -71,39 +98,35 @@ impl Session {
             .record_frame(Verdict::Refused, frame_bytes);
     }
 
-    fn serve(&mut self, now: Now, req: u32, body: Option<Body>, out: &mut Vec<Output>) {
-        let Some(user) = self.user() else { return };
-        let served = match body {
-            None => {
-                let unknown = "this server does not know the frame: see `capabilities` of WELCOME";
-                Err(Refusal::new(Code::Unsupported, unknown))
-            }
-            Some(body) if self.capabilities.has(Capability::ReadOnly) && !is_read_only(&body) => {
-                Err(Refusal::new(
-                    Code::NotAllowed,
-                    "a read-only session can only read HISTORY",
-                ))
-            }
-            Some(Body::Ack(ack)) => return self.ack(user, ack.inbox_seq, out),
-            Some(Body::Credit(credit)) => return self.credit(now, req, user, credit, out),
-            Some(Body::Hello(_)) => return self.unexpected("HELLO comes once", out),
-            Some(Body::Ping(_)) => self.ping(now, req, out),
-            Some(Body::Reauth(reauth)) => self
-                .check_req(req)
-                .map(|()| self.reauth(now, req, reauth.token, out)),
-            Some(body) => features::serve(
-                &mut Exchange {
-                    session: self,
-                    now,
-                    req,
-                    out,
-                },
-                body,
-            ),
+    /// Serves a frame that concerns the session itself, and returns any other.
+    fn serve(
+        &mut self,
+        now: Now,
+        req: u32,
+        body: Option<Body>,
+        out: &mut Vec<Output>,
+    ) -> Result<Option<Body>, Refusal> {
+        let Some(user) = self.user() else {
+            return Ok(None);
         };
-        if let Err(refusal) = served {
-            self.refuse(req, refusal, out);
+        let unknown = "this server does not know the frame: see `capabilities` of WELCOME";
+        match body.ok_or_else(|| Refusal::new(Code::Unsupported, unknown))? {
+            audio @ Body::Voice(_) => return Ok(Some(audio)),
+            body if self.capabilities.has(Capability::ReadOnly) && !is_read_only(&body) => {
+                let only = "a read-only session can only read HISTORY";
+                return Err(Refusal::new(Code::NotAllowed, only));
+            }
+            Body::Ack(ack) => self.ack(user, ack.inbox_seq, out),
+            Body::Credit(credit) => self.credit(now, req, user, credit, out),
+            Body::Hello(_) => self.unexpected("HELLO comes once", out),
+            Body::Ping(_) => self.ping(now, req, out)?,
+            Body::Reauth(reauth) => {
+                self.check_req(req)?;
+                self.reauth(now, req, reauth.token, out);
+            }
+            body => return Ok(Some(body)),
         }
+        Ok(None)
     }
 
     fn ping(&self, now: Now, req: u32, out: &mut Vec<Output>) -> Served {

@@ -12,23 +12,20 @@ use chat_proto::{
     limits::{HELLO_TIMEOUT_MS, Limits},
 };
 
-use super::{
-    description::describe_frame,
-    interface::{Output, SessionSettings},
-    progress::{Progress, RetryState},
-    rate_limiter::SessionRateLimiter,
-    voice::VoiceState,
-    window::Window,
-    work::{Sizes, Work},
-};
-use crate::{
-    level::Feature,
-    message::{Identity, Now},
-    placement::map::ShardMap,
-    request::{Request, ToShard},
-    resend::{MAX_MARKS, Resend},
-    router,
-};
+use super::description::describe_frame;
+use super::interface::{Output, SessionSettings};
+use super::progress::{Progress, RetryState};
+use super::rate_limiter::SessionRateLimiter;
+use super::resend::{MAX_MARKS, Resend};
+use super::voice::VoiceState;
+use super::window::Window;
+use super::work::{Sizes, Work};
+use crate::base::level::Feature;
+use crate::base::time::Now;
+use crate::replication::placement::map::ShardMap;
+use crate::replication::router;
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::session::Identity;
 
 /// The delay before resubmitting what a full queue has returned.
 const RETRY_MS: u64 = 50;

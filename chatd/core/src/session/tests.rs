@@ -11,19 +11,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chat_proto::{
     codec::{self, Encoding},
-    frame::{Frame, target::To},
+    error::{Code, Refusal},
+    frame::{self, Body, Frame, target::To},
     ids::{ClientId, ConversationId, DeviceId, GroupId, UserId},
     limits::{EVENT_BATCH_BYTES, HELLO_TIMEOUT_MS, Limits},
 };
 
-use super::{vouching::Vouching, *};
-use crate::{
-    command::settings::Settings,
-    features::messages::{self, request::send_digest},
-    fixtures::simulated::{BEGIN_UNIX_MS, Node, nth, requests::history_get},
-    message::Identity,
-    placement::map::ShardMap,
-};
+use super::vouching::Vouching;
+use super::*;
+use crate::base::time::Now;
+use crate::features::messages;
+use crate::features::messages::request::send_digest;
+use crate::replication::placement::map::ShardMap;
+use crate::rpc::request::Request;
+use crate::rpc::session::Identity;
+use crate::runtime::dispatch::frames::step_session;
+use crate::runtime::fixtures::simulated::requests::history_get;
+use crate::runtime::fixtures::simulated::{BEGIN_UNIX_MS, Node, nth};
+use crate::schema::settings::Settings;
 
 fn bob() -> To {
     To::Name("bob".into())
@@ -277,7 +282,9 @@ fn a_retry_of_what_is_too_large_now_gets_its_first_answer() {
             version: 2,
             content_bytes: 100,
             mentions: 3,
-            ..crate::shard::settings::current(store).unwrap().unwrap()
+            ..crate::schema::rows::settings::current(store)
+                .unwrap()
+                .unwrap()
         };
         node.propose(shard, lower);
     }
@@ -574,7 +581,7 @@ fn a_command_has_the_digest_of_its_frame_however_long_the_content_is() {
             &Limits::default(),
             &Vouching::default(),
         );
-        let origin = crate::message::Origin { session, req: 1 };
+        let origin = crate::rpc::session::Origin { session, req: 1 };
         let request = messages::request::build_send(checked.unwrap(), &ann, None, origin, None);
         let Request::Send { send, .. } = request else {
             panic!("{request:?}");
@@ -666,7 +673,7 @@ fn spending_is_reported_even_if_the_queue_is_full_when_a_session_ends() {
     let session = &mut node.clients.get_mut(&ann).unwrap().session;
     let mut sent = |now, input| {
         let mut out = Vec::new();
-        session.step(now, input, &mut out);
+        step_session(session, now, input, &mut out);
         let spent = out.into_iter().find_map(|output| match output {
             Output::Submit(to) if matches!(to.request, Request::Spent { .. }) => Some(to),
             _ => None,

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 
 use chat_proto::{error::Refusal, frame::Body, ids::ConversationId};
 
-use crate::{
-    bucket::Bucket,
-    session::interface::{Output, VoiceOutput},
-};
+use super::interface::{Output, VoiceOutput};
+use crate::base::bucket::Bucket;
 
 /// A Raft term and a number within it. A later grant compares higher.
 pub(crate) type Grant = (u64, u64);

@@ -6,7 +6,7 @@
 
 use chat_proto::{frame::Body, ids::MsgId};
 
-use crate::message::ToSession;
+use crate::rpc::session::ToSession;
 
 /// The highest message id that a session knows the server to have assigned.
 #[derive(Debug, Default)]

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use chat_proto::ids::{ClientId, ConversationId, GroupId};
 
-use super::{
-    order::Lanes, parts::Parts, progress::Unanswered, rate_limiter::SessionRateLimiter,
-    voice::VoiceState,
-};
-use crate::{cost, request::ToShard};
+use super::order::Lanes;
+use super::parts::Parts;
+use super::progress::Unanswered;
+use super::rate_limiter::SessionRateLimiter;
+use super::voice::VoiceState;
+use crate::rpc::cost;
+use crate::rpc::request::ToShard;
 
 /// The most groups whose size a session remembers.
 const MAX_SIZES: usize = 16;

@@ -7,28 +7,22 @@
 use chat_proto::{error::Code, ids::MAX_SHARD};
 use prost::Message;
 
-use super::{
-    changes::Changes,
-    compaction,
-    effects::Notice,
-    keys::{self, Values as _},
-    settings,
-    view::{Stepped, View, refuse},
+use super::changes::Changes;
+use super::effects::Notice;
+use super::{compaction, settings};
+use crate::replication::store::{Key, Range, ReadRows, Row, Unreadable};
+use crate::replication::topology::split::Stage;
+use crate::rpc::service::Reply;
+use crate::schema::command::backup::{
+    BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, Cut, EndBackupJob, JobKind,
+    Provenance, Role, ShardProgress, Verified,
 };
-use crate::{
-    command::{
-        backup::{
-            BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, Cut, EndBackupJob,
-            JobKind, Provenance, Role, ShardProgress, Verified,
-        },
-        compaction::Merge,
-        settings::Settings,
-    },
-    rows::family::{self, BACKUP_PROGRESS},
-    service::Reply,
-    store::{Key, Range, ReadRows, Row, Unreadable},
-    topology::split::Stage,
-};
+use crate::schema::command::compaction::Merge;
+use crate::schema::rows::family::{self, BACKUP_PROGRESS};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::{self};
+use crate::schema::settings::Settings;
+use crate::schema::view::{Stepped, View, refuse};
 
 /// The longest label or backup ID.
 pub const MAX_LABEL_BYTES: usize = 128;
@@ -375,7 +369,7 @@ pub(crate) fn last_cut(store: &impl ReadRows) -> Result<CutRow, Unreadable> {
 
 /// A shard's cut, if its backup has not ended.
 pub fn open_cut(store: &impl ReadRows) -> Result<Option<CutRow>, Unreadable> {
-    let ended = settings::current(store)?.map_or(0, |it| it.backup_ended);
+    let ended = rows::settings::current(store)?.map_or(0, |it| it.backup_ended);
     Ok(Some(last_cut(store)?).filter(|cut| cut.number > ended))
 }
 

@@ -9,16 +9,12 @@ use chat_proto::{
 use prost::Message;
 use smallvec::SmallVec;
 
-use super::{
-    effects::{Answer, Effects, Notice},
-    keys,
-};
-use crate::{
-    access::permit::Permit,
-    conversation::fact::Fact,
-    service::Reply,
-    store::{BodyRef, Key, Unreadable, Value, Write},
-};
+use super::effects::{Answer, Effects, Notice};
+use super::fact::Fact;
+use crate::access::permit::Permit;
+use crate::replication::store::{BodyRef, Key, Unreadable, Value, Write};
+use crate::rpc::service::Reply;
+use crate::schema::rows::keys;
 
 /// The size of the buffer that encoded values share.
 const BUFFER_BYTES: usize = 1024;
@@ -39,7 +35,7 @@ pub(crate) struct Changes {
 
 impl Changes {
     /// Resets the value for the next command.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.writes.clear();
         self.effects.clear();
         self.facts.clear();
@@ -131,7 +127,7 @@ impl Changes {
     }
 
     /// Discards the command's writes and effects, and answers with the refusal.
-    pub(super) fn refuse(&mut self, refusal: Refusal) {
+    pub(crate) fn refuse(&mut self, refusal: Refusal) {
         self.clear();
         self.effects.answer = Some(Answer::Refused(refusal));
     }

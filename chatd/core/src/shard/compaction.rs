@@ -9,19 +9,17 @@ use std::collections::BTreeMap;
 use chat_proto::{error::Code, ids::InboxKey};
 use prost::Message;
 
-pub use super::progress::{Progress, progress};
-use super::{
-    changes::Changes,
-    keys::{self, Head, Values},
-    progress::progress_key,
-    view::{Stepped, View, refuse},
+use super::changes::Changes;
+use crate::replication::store::{
+    Direction, Key, MergePlan, Range, ReadRows, Run, RunId, Unreadable,
 };
-use crate::{
-    command::compaction::{Expire, Merge, RunName},
-    rows::family,
-    shard::trimming::{self, OwnKeys, Trimming},
-    store::{Direction, Key, MergePlan, Range, ReadRows, Run, RunId, Unreadable},
-};
+use crate::schema::command::compaction::{Expire, Merge, RunName};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Head, Values};
+use crate::schema::rows::progress::progress_key;
+use crate::schema::rows::progress::{Progress, progress};
+use crate::schema::rows::trimming::{self, OwnKeys, Trimming};
+use crate::schema::view::{Stepped, View, refuse};
 
 /// The most runs that one merge reads.
 pub(crate) const MAX_INPUTS: usize = 64;

@@ -10,18 +10,12 @@ use chat_proto::{
     limits::ID_AHEAD_MS,
 };
 
-use super::{
-    compaction::{self, Progress},
-    keys::{self, Answered, Values as _},
-    view::{Stepped, View, client_id, refuse},
-};
-use crate::{
-    access::{
-        digests::{self, Subject},
-        masks, relations,
-    },
-    conversation::group::group_key_at,
-};
+use crate::access::digests::{self, Subject};
+use crate::access::{masks, relations};
+use crate::schema::rows::group::group_key_at;
+use crate::schema::rows::keys::{self, Answered, Values as _};
+use crate::schema::rows::progress::{self, Progress};
+use crate::schema::view::{Stepped, View, client_id, refuse};
 
 /// A client id that is being deduplicated at its home, which is the receiver's inbox or the group.
 #[derive(Debug)]
@@ -39,7 +33,7 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     /// The key of the answer.
-    pub(crate) fn key(&self) -> crate::store::Key {
+    pub(crate) fn key(&self) -> crate::replication::store::Key {
         keys::dedup(self.home, self.sender, self.id)
     }
 
@@ -63,8 +57,7 @@ impl Attempt {
 
     /// The value for `Answered::position`.
     pub(crate) fn position(&self, shard: &View<'_>) -> Stepped<u64> {
-        let is_below_low_water_mark =
-            self.id.unix_ms() < compaction::progress(shard)?.ids_before_ms;
+        let is_below_low_water_mark = self.id.unix_ms() < progress::progress(shard)?.ids_before_ms;
         Ok(if is_below_low_water_mark {
             shard.context.position
         } else {
@@ -76,7 +69,7 @@ impl Attempt {
     /// reused.
     pub(crate) fn first_answer(&self, shard: &View<'_>) -> Stepped<Option<Answered>> {
         let ms = self.id.unix_ms();
-        let progress = compaction::progress(shard)?;
+        let progress = progress::progress(shard)?;
         let recalled = self.recall(shard, &progress, self.id)?;
         if matches!(recalled, Recalled::TooOld) {
             return too_old();
@@ -135,7 +128,7 @@ impl Attempt {
         } else {
             !ahead(shard, previous.unix_ms())
                 && matches!(
-                    self.recall(shard, &compaction::progress(shard)?, previous)?,
+                    self.recall(shard, &progress::progress(shard)?, previous)?,
                     Recalled::Nothing
                 )
         };

@@ -1,6 +1,5 @@
-//! The inputs and outputs of `step`: the context of a command's log entry, and the command's effects.
+//! The effects of a command other than its writes.
 
-use bytes::Bytes;
 use chat_proto::{
     error::Refusal,
     event::Header,
@@ -8,10 +7,10 @@ use chat_proto::{
     ids::{ClientId, DeviceId, GroupId, MsgId, ShardId, UserId},
 };
 
-use crate::{
-    command::{marks::RemoteMark, outbox::Deliver, rules::Rules, settings::Settings},
-    conversation::channel::Membership,
-};
+use crate::schema::command::marks::RemoteMark;
+use crate::schema::command::outbox::Deliver;
+use crate::schema::rows::channel::Membership;
+use crate::schema::settings::Settings;
 
 /// The effects of a command other than its writes.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -36,7 +35,7 @@ pub(crate) struct Effects {
 
 impl Effects {
     /// Clears the effects, and keeps the allocations for the next command.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         let Self {
             answer,
             events,
@@ -97,7 +96,7 @@ pub(crate) enum Answer {
     /// The refusal of any command. No row was written, unless the command says otherwise.
     Refused(Refusal),
     /// The reply to a call of the server API or the webhook dispatcher.
-    Service(crate::service::Reply),
+    Service(crate::rpc::service::Reply),
 }
 
 /// An event that was appended to an inbox.
@@ -226,23 +225,4 @@ pub(crate) enum ChannelNotice {
     Joined(UserId, Membership),
     /// A user of this shard is no longer a member.
     Left(UserId),
-}
-
-/// The data that a command takes from its own log entry.
-#[derive(Clone, Debug)]
-pub(crate) struct Context<'a> {
-    /// This shard.
-    pub shard: ShardId,
-    /// The entry's log index.
-    pub position: u64,
-    /// The rules of the entry's format.
-    pub rules: Rules,
-    /// The proposer's clock, ms since 1970.
-    pub ts_ms: u64,
-    /// The epoch of the shard map by which the proposer routed the command.
-    pub epoch: u32,
-    /// Offset of the command's body in the entry's payload.
-    pub body_offset: u32,
-    /// The command's body.
-    pub body: &'a Bytes,
 }

@@ -7,17 +7,13 @@ use chat_proto::{
     limits::AFTER_AHEAD_MS,
 };
 
-use crate::{
-    command::outbox::Effect,
-    rows::erasure::{self, Erased, NameTaken, erased_key},
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        number,
-        outbox::Outboxes,
-        view::{Stepped, View, refuse},
-    },
-};
+use super::changes::Changes;
+use super::message_id;
+use super::outbox::Outboxes;
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::erasure::{self, Erased, NameTaken, erased_key};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::view::{Stepped, View, refuse};
 
 /// Like [`announce_account`], for a request that can be refused. The erasure would cover the messages of a new account
 /// as long as their ids are below its cutoff.
@@ -28,7 +24,7 @@ pub(crate) fn claim_name(shard: &View<'_>, user: UserId, changes: &mut Changes) 
     // `free_ms` is 0 after an erasure at level 3, or if this shard's clock was ahead too. A shard that
     // has adopted the cutoff gives out ids above it once its clock is near.
     let cutoff = MsgId(erased.inbox_through);
-    let free_ms = erased.free_ms.max(if number::highest(shard)? < cutoff {
+    let free_ms = erased.free_ms.max(if message_id::highest(shard)? < cutoff {
         cutoff.unix_ms() + AFTER_AHEAD_MS
     } else {
         cutoff.unix_ms() - AFTER_AHEAD_MS

@@ -2,16 +2,12 @@
 
 use chat_proto::ids::UserId;
 
-use crate::{
-    level::{Feature, Level},
-    rows::directory::{self, List, Scan},
-    shard::{
-        changes::Changes,
-        keys::{self, Profile, Values as _},
-        view::{Stepped, View},
-    },
-    store::Key,
-};
+use super::changes::Changes;
+use crate::base::level::{Feature, Level};
+use crate::replication::store::Key;
+use crate::schema::rows::directory::{self, List, Scan};
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::view::{Stepped, View};
 
 /// Writes the row of a new user or group. The settings decide and not the entry's format, because entries of the
 /// older format can follow the one that starts the scan.

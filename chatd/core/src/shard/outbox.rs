@@ -15,34 +15,21 @@ use chat_proto::{error::Code, ids::ShardId};
 use prost::Message as _;
 use smallvec::SmallVec;
 
-use super::{
-    changes::Changes,
-    effects::{NewOutboxEntry, Notice},
-    keys::{self, Incarnation, MAX_VALUE_BYTES, OutboxRow, OutboxState, Values as _},
-    view::{Stepped, View, refuse},
+use super::changes::Changes;
+use super::effects::{NewOutboxEntry, Notice};
+use crate::replication::store::{BodyRef, Direction, Range, ReadRows, ShardStore, Unreadable};
+use crate::rpc::between_shards::OutboxItem;
+use crate::schema::command::outbox::OutboxRow;
+use crate::schema::command::outbox::{
+    self, Deliver, Effect, Handshake, OutboxConfirm, OutboxEffect,
 };
-use crate::{
-    command::outbox::{self, Deliver, Effect, Handshake, OutboxConfirm, OutboxEffect},
-    message::OutboxItem,
-    store::{BodyRef, Direction, Range, ReadRows, ShardStore, Unreadable},
-};
+use crate::schema::rows::keys::{self, Incarnation, MAX_VALUE_BYTES, OutboxState, Values as _};
+use crate::schema::view::{Stepped, View, refuse};
 
 /// The bytes that an entry is charged beside its value and body.
 pub(crate) const ROW_BYTES: u64 = 64;
 /// The most rows that one command deletes. The next command deletes the rest.
 pub(crate) const MAX_CONFIRMED_ROWS: u64 = 8192;
-
-impl OutboxState {
-    /// The bytes of the unconfirmed entries.
-    #[must_use]
-    pub const fn bytes(&self) -> u64 {
-        self.sum_bytes - self.confirmed_bytes
-    }
-
-    fn wire(&self, row: u64) -> u64 {
-        row.saturating_add(self.shift)
-    }
-}
 
 /// The outboxes that one command adds to.
 #[derive(Debug)]

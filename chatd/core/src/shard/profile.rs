@@ -4,16 +4,12 @@
 use bytes::Bytes;
 use chat_proto::ids::UserId;
 
-use super::{
-    changes::Changes,
-    keys::{self, Profile, Values as _},
-    listing,
-    view::{Stepped, View},
-};
-use crate::{
-    access::relations,
-    rows::directory::{self, List},
-};
+use super::changes::Changes;
+use super::listing;
+use crate::access::relations;
+use crate::schema::rows::directory::{self, List};
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::view::{Stepped, View};
 
 /// Creates an inbox if there is none. Returns false if it belongs to another name or app.
 pub(crate) fn open_inbox(

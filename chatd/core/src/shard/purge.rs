@@ -2,18 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use crate::{
-    rows::{
-        erasure::{self, State, state_key},
-        removed::{ALL_IDS, Ids, Removed, join, key},
-    },
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        view::{Stepped, View},
-    },
-    topology::placement::Placement,
-};
+use super::changes::Changes;
+use crate::replication::topology::placement::Placement;
+use crate::schema::rows::erasure::{self, State, state_key};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::removed::{ALL_IDS, Ids, Removed, join, key};
+use crate::schema::view::{Stepped, View};
 
 /// Changes the row. A shard without it has not recorded which messages its earlier deletions concerned.
 fn update_row(

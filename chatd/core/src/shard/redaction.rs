@@ -14,29 +14,23 @@ use chat_proto::{
 use logstore_types::erase::RowSource;
 use prost::Message;
 
-use super::keys::{self, Answered, Conversation, OutboxRow, Values, values::Named};
-use crate::{
-    access::{
-        digests::{self, Subject},
-        masks::{self, Masks, redacted, without_edit, without_reaction},
-        queued,
-        reactions::{are_deleted, are_erased, recount},
-        sanctions,
-    },
-    command::{rules::Rules, settings::Settings},
-    conversation::{
-        group::{Group, group_key_at, log_key},
-        log::{Log, Target},
-        overlay::{Overlay, Reactions},
-    },
-    plant::is_planted,
-    rows::{
-        Mask, family,
-        moderation::Reported,
-        queue::{QueuedEvent, Share},
-    },
-    store::{Key, Row, Unreadable},
-};
+use crate::access::digests::{self, Subject};
+use crate::access::masks::{self, Masks, redacted, without_edit, without_reaction};
+use crate::access::reactions::{are_deleted, are_erased, recount};
+use crate::access::{queued, sanctions};
+use crate::base::plant::is_planted;
+use crate::base::rules::Rules;
+use crate::replication::store::{Key, Row, Unreadable};
+use crate::schema::command::outbox::OutboxRow;
+use crate::schema::rows::group::{Group, group_key_at, log_key};
+use crate::schema::rows::keys::values::Named;
+use crate::schema::rows::keys::{self, Answered, Conversation, Values};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::moderation::Reported;
+use crate::schema::rows::overlay::{Overlay, Reactions};
+use crate::schema::rows::queue::{QueuedEvent, Share};
+use crate::schema::rows::{Mask, family};
+use crate::schema::settings::Settings;
 
 pub use leftovers::may_stay;
 

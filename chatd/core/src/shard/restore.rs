@@ -5,15 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{backup, changes::Changes, keys, settings, topology};
-use crate::{
-    command::{
-        backup::Backups,
-        settings::{Bootstrap, RETENTION_PAUSED, Settings},
-    },
-    rows::family,
-    store::{Range, ReadRows, Unreadable, Write},
-};
+use super::changes::Changes;
+use super::{backup, settings, topology};
+use crate::replication::store::{Range, ReadRows, Unreadable, Write};
+use crate::schema::command::backup::Backups;
+use crate::schema::rows::settings::current;
+use crate::schema::rows::{family, keys};
+use crate::schema::settings::{Bootstrap, RETENTION_PAUSED, Settings};
 
 /// The most clusters that a restored one remembers as its ancestors.
 const MAX_ANCESTORS: usize = 32;
@@ -37,7 +35,7 @@ pub fn writes(
         }
     }
     changes.delete(backup::cut_key());
-    let old = settings::current(store)?;
+    let old = current(store)?;
     let old = old.ok_or_else(|| Unreadable("the shard has no settings".to_owned()))?;
     let pause = if pauses_retention {
         RETENTION_PAUSED

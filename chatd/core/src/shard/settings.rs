@@ -7,27 +7,24 @@ use std::collections::BTreeSet;
 use chat_proto::{error::Code, ids::InboxKey};
 use prost::Message;
 
-use super::{
-    changes::Changes,
-    effects::Notice,
-    keys::{self, Head, Incarnation, Values as _},
-    listing, purge, topology,
-    view::{Stepped, View, refuse},
-};
-use crate::{
-    access::masks,
-    command::{
-        self, Command,
-        compaction::LowWaterMark,
-        rules::Rules,
-        settings::{Bootstrap, Settings},
-    },
-    conversation::group::Group,
-    level::Feature,
-    rows::{erasure, family, removed::ALL_IDS},
-    store::{Key, ReadRows, ShardStore, Unreadable},
-    topology::{placement::Placement, registry::Registry},
-};
+use super::changes::Changes;
+use super::effects::Notice;
+use super::{listing, purge, topology};
+use crate::access::masks;
+use crate::base::level::Feature;
+use crate::base::rules::Rules;
+use crate::replication::store::{Key, ReadRows, ShardStore, Unreadable};
+use crate::replication::topology::placement::Placement;
+use crate::replication::topology::registry::Registry;
+use crate::schema::command::compaction::LowWaterMark;
+use crate::schema::command::{self, Command};
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys::{self, Head, Incarnation, Values as _};
+use crate::schema::rows::removed::ALL_IDS;
+use crate::schema::rows::settings::current;
+use crate::schema::rows::{erasure, family};
+use crate::schema::settings::{Bootstrap, Settings};
+use crate::schema::view::{Stepped, View, refuse};
 
 /// Creates the cluster. A repeated command changes nothing.
 pub(crate) fn bootstrap(
@@ -164,11 +161,6 @@ pub(crate) fn low_water_mark(
         changes.put(group_key, &row);
     }
     Ok(())
-}
-
-/// The settings that a shard has applied.
-pub fn current(store: &impl ReadRows) -> Result<Option<Settings>, Unreadable> {
-    stored(store, &keys::settings())
 }
 
 /// All generations in a shard's state and log, applied or not. A new generation must differ from all of

@@ -2,26 +2,22 @@
 
 use chat_proto::{error::Code, ids::ShardId};
 
-use super::{
-    backup::{self, put_settings},
-    changes::Changes,
-    keys::{self, OutboxState, Values},
-    purge, topology,
-    trimming::{self, OwnKeys, Trimming},
-    view::{Stepped, View, refuse},
-};
-use crate::{
-    command::{
-        backup::Backups,
-        settings::Settings,
-        split::{Phase, Split, SplitOrder},
-    },
-    placement::map::SYSTEM,
-    plant::is_planted,
-    rows::{Division, family, removed::ALL_IDS},
-    store::{Range, Unreadable},
-    topology::split::SplitStep,
-};
+use super::backup::{self, put_settings};
+use super::changes::Changes;
+use super::{purge, topology};
+use crate::base::plant::is_planted;
+use crate::replication::placement::map::SYSTEM;
+use crate::replication::store::{Range, Unreadable};
+use crate::replication::topology::split::SplitStep;
+use crate::schema::command::backup::Backups;
+use crate::schema::command::split::Split;
+use crate::schema::rows::keys::{self, OutboxState, Values};
+use crate::schema::rows::removed::ALL_IDS;
+use crate::schema::rows::trimming::{self, OwnKeys, Trimming};
+use crate::schema::rows::{Division, family};
+use crate::schema::settings::Settings;
+use crate::schema::settings::seal::{Phase, SplitOrder};
+use crate::schema::view::{Stepped, View, refuse};
 
 /// The work in shard 0 that depends on the current map, and for which a doubling therefore waits.
 pub(crate) fn obstacle(rows: &impl Values) -> Result<Option<&'static str>, Unreadable> {

@@ -1,18 +1,15 @@
 //! Tests of how much data the reads of a shard's state load.
 
-mod model;
-
 use std::cell::Cell;
 
 use bytes::Bytes;
 use chat_proto::ids::{InboxKey, ShardId};
 
+use super::conversation::{history, receipts};
 use super::outbox;
-use crate::{
-    conversation::{history, receipts},
-    fixtures::world::{World, person},
-    store::{GroupHead, Key, Range, ReadRows, Row, Unreadable, memory::MemoryStore},
-};
+use crate::replication::store::memory::MemoryStore;
+use crate::replication::store::{GroupHead, Key, Range, ReadRows, Row, Unreadable};
+use crate::runtime::fixtures::world::{World, person};
 
 /// A store that counts the bytes of bodies that are read from it.
 struct Read<'a>(&'a MemoryStore, Cell<usize>);

@@ -4,21 +4,15 @@
 use chat_proto::error::Code;
 use prost::Message;
 
-use super::{
-    changes::Changes,
-    effects::Notice,
-    keys::{self, Values as _},
-    view::{Stepped, View, refuse},
-};
-use crate::{
-    rows::family,
-    store::{Direction, Key, Range, ReadRows, Row, Unreadable},
-    topology::{
-        ShardPlacement, Topology,
-        change::{Report, TopologyChange},
-        split::Stage,
-    },
-};
+use super::changes::Changes;
+use super::effects::Notice;
+use crate::replication::store::{Direction, Key, Range, ReadRows, Row, Unreadable};
+use crate::replication::topology::change::{Report, TopologyChange};
+use crate::replication::topology::split::Stage;
+use crate::replication::topology::{ShardPlacement, Topology};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::view::{Stepped, View, refuse};
 
 /// The row of the fields that are not lists.
 const HEAD: u8 = 5;
@@ -28,14 +22,14 @@ const SHARD: u8 = 8;
 /// The members at bootstrap, if they do not fit into the row of the member list.
 pub(super) const REGISTERED: u8 = 9;
 
-pub(super) fn key(kind: u8, id: u64) -> Key {
+pub(crate) fn key(kind: u8, id: u64) -> Key {
     let mut sub = [kind; 9];
     sub[1..].copy_from_slice(&id.to_be_bytes());
     Key::new(keys::SHARD.0, family::SETTINGS, &sub)
 }
 
 /// All rows of one kind, in the order of their ids.
-pub(super) fn list<M: Message + Default, E: From<Unreadable>>(
+pub(crate) fn list<M: Message + Default, E: From<Unreadable>>(
     kind: u8,
     range: impl Fn(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<Vec<M>, E> {
@@ -50,7 +44,7 @@ pub(super) fn list<M: Message + Default, E: From<Unreadable>>(
     Ok(values.collect::<Result<_, _>>()?)
 }
 
-pub(super) fn load<E: From<Unreadable>>(
+pub(crate) fn load<E: From<Unreadable>>(
     range: impl Fn(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<Option<Topology>, E> {
     let Some(head) = list(HEAD, &range)?.pop() else {
@@ -98,7 +92,7 @@ pub(crate) fn split_stage(rows: &impl keys::Values) -> Result<Stage, Unreadable>
 }
 
 /// Writes the rows that differ.
-pub(super) fn put(old: &Topology, mut new: Topology, changes: &mut Changes) {
+pub(crate) fn put(old: &Topology, mut new: Topology, changes: &mut Changes) {
     // A forced recovery takes back a doubling that no shard has begun.
     for number in new.shards.len()..old.shards.len() {
         changes.delete(key(SHARD, number as u64));
@@ -145,15 +139,11 @@ mod tests {
     use chat_proto::ids::ShardId;
 
     use super::*;
-    use crate::{
-        command::settings::Bootstrap,
-        fixtures::world::World,
-        topology::{
-            placement::Placement,
-            registry::{RegisteredNode, Registry},
-            tests::{bootstrapped, node},
-        },
-    };
+    use crate::replication::topology::placement::Placement;
+    use crate::replication::topology::registry::{RegisteredNode, Registry};
+    use crate::replication::topology::tests::{bootstrapped, node};
+    use crate::runtime::fixtures::world::World;
+    use crate::schema::settings::Bootstrap;
 
     #[test]
     fn the_rows_hold_what_changes_and_newer_reports_produce() {

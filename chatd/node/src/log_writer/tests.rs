@@ -1,4 +1,4 @@
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 use logstore::{engine, log_index::LogEntry, storage::simulated::SimulatedDisk};
 
 use super::*;

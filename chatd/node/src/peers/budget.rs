@@ -6,12 +6,11 @@ use chat_proto::{
     error::{Code, Refusal},
     frame::Body,
 };
-use chatd_core::{
-    host::Backlog,
-    message::{ShardPayload, ToSession},
-    peer::ToNode,
-    request::{Request, ToShard},
-};
+use chatd_core::rpc::between_shards::ShardPayload;
+use chatd_core::rpc::peer::ToNode;
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::shard::leader::outbound::Backlog;
 
 use super::frames::{Class, Outgoing};
 

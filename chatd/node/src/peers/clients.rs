@@ -1,7 +1,7 @@
 //! What the peers say about their clients, for spreading clients over the nodes.
 
 use chat_proto::ids::NodeId;
-use chatd_core::peer::SessionCount;
+use chatd_core::rpc::peer::SessionCount;
 
 use super::{Peers, lock};
 

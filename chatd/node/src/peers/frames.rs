@@ -10,11 +10,10 @@
 use std::{collections::VecDeque, io::IoSlice};
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
-use chatd_core::{
-    message::{ShardPayload, ToSession},
-    peer::{NoFrame, RepairMessage, Segments, ToNode},
-    request::{Request, ToShard},
-};
+use chatd_core::rpc::between_shards::ShardPayload;
+use chatd_core::rpc::peer::{NoFrame, RepairMessage, Segments, ToNode};
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::ToSession;
 
 use super::heads::LastHead;
 

@@ -1,10 +1,9 @@
 //! Sends the events of a channel's announcement to a node once, however many of its shards have members.
 
 use chat_proto::ids::ShardId;
-use chatd_core::{
-    message::{ChannelHead, ShardMessage, ShardPayload},
-    peer::{NoFrame, ToNode},
-};
+use chatd_core::rpc::between_shards::channel::ChannelHead;
+use chatd_core::rpc::between_shards::{ShardMessage, ShardPayload};
+use chatd_core::rpc::peer::{NoFrame, ToNode};
 
 /// The last head that was sent in full on a connection, with its home and its epoch. Both ends keep it.
 #[derive(Debug, Default)]

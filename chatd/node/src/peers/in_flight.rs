@@ -49,7 +49,7 @@ impl InFlightRequests {
     }
 
     /// A link has broken: the shards that were asked there. The session is to be told that they are
-    /// [not led](chatd_core::message::ToSession::NotLed).
+    /// [not led](chatd_core::rpc::session::ToSession::NotLed).
     #[must_use]
     pub fn lost(&self, node: NodeId) -> Vec<ShardId> {
         let all = lock(&self.0);
@@ -58,7 +58,7 @@ impl InFlightRequests {
     }
 
     /// Shards have [moved](Peers::poll_moved): those of which this session has something elsewhere, or
-    /// waits for them. It is to be told where they are [led](chatd_core::message::ToSession::Led).
+    /// waits for them. It is to be told where they are [led](chatd_core::rpc::session::ToSession::Led).
     #[must_use]
     pub fn moved(&self, peers: &Peers, moved: &BTreeSet<ShardId>) -> Vec<ShardId> {
         let mut elsewhere = Vec::new();

@@ -6,13 +6,11 @@ use chat_proto::{
     error::{Code, Refusal},
     ids::{DeviceId, NodeId, SessionId, ShardId, UserId},
 };
-use chatd_core::{
-    host::{ToHost, refused},
-    message::ToSession,
-    peer::ToNode,
-    request::{Request, ToShard},
-    resend::Resend,
-};
+use chatd_core::rpc::peer::ToNode;
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::{ToHost, refused};
+use chatd_core::session::resend::Resend;
 
 use super::Peers;
 use crate::message::ToWorker;

@@ -3,12 +3,11 @@ use chat_proto::{
     codec::Encoding,
     ids::{ConversationId, DeviceId, MsgId, UserId},
 };
-use chatd_core::{
-    host::ToHost,
-    message::{Attach, Identity, Origin, ShardMessage, ShardPayload},
-    request::{Read, Request},
-    topology::registry::RegisteredNode,
-};
+use chatd_core::replication::topology::registry::RegisteredNode;
+use chatd_core::rpc::between_shards::{ShardMessage, ShardPayload};
+use chatd_core::rpc::request::{Read, Request};
+use chatd_core::rpc::session::{Attach, Identity, Origin};
+use chatd_core::runtime::ToHost;
 
 use super::{inbound::MAX_OFFERED, *};
 use crate::message::ToWorker;
@@ -602,7 +601,7 @@ fn links_follow_the_members_of_the_topology() {
 #[test]
 fn a_head_for_many_shards_is_sent_in_full_once_on_each_connection() {
     use chat_proto::ids::GroupId;
-    use chatd_core::message::ChannelHead;
+    use chatd_core::rpc::between_shards::channel::ChannelHead;
     let head = |version: u64, shard: u16| {
         let payload = ShardPayload::ChannelHead(ChannelHead {
             group: GroupId(version / 2),

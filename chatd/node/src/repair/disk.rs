@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::peer::RepairMessage;
+use chatd_core::rpc::peer::RepairMessage;
 use logstore::{
     repair::{Repair, Repaired},
     scrub::{Verification, Verified},

@@ -4,7 +4,7 @@ use std::mem;
 
 use bytes::Bytes;
 use chat_proto::ids::NodeId;
-use chatd_core::peer::RepairMessage;
+use chatd_core::rpc::peer::RepairMessage;
 use logstore::{
     repair::{CorruptSegment, PlanError, Repair, Repaired},
     shard::Shard,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, mem};
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::peer::RepairMessage;
+use chatd_core::rpc::peer::RepairMessage;
 use logstore::{
     engine::Append,
     repair::CorruptSegment,

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::peer::{RepairMessage, Segments};
+use chatd_core::rpc::peer::{RepairMessage, Segments};
 
 /// What to do about a corrupt segment of a shard that has one replica.
 pub const STANDALONE_ADVICE: &str = "No other replica exists to repair it from: restore a backup \

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::peer::RepairMessage;
+use chatd_core::rpc::peer::RepairMessage;
 use logstore::{
     shard::Shard,
     snapshot::{Snapshot, Wanted},

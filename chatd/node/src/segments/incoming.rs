@@ -10,7 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{host::TransferStatus, peer::Segments, topology::MoveLimits};
+use chatd_core::replication::topology::MoveLimits;
+use chatd_core::rpc::peer::Segments;
+use chatd_core::runtime::TransferStatus;
 use logstore::{
     replicas::ReplicaKey,
     snapshot::{Arrival, ArrivalError, Arrived, SegmentList, Wanted},

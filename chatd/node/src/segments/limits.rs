@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use chatd_core::topology::MoveLimits;
+use chatd_core::replication::topology::MoveLimits;
 
 /// Unused bandwidth is saved for this long, so that the pauses for verifying a file and between two moves
 /// do not lower the average rate.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::peer::Segments;
+use chatd_core::rpc::peer::Segments;
 use logstore::snapshot::{Snapshot, Wanted};
 
 use super::{

@@ -1,13 +1,14 @@
 use std::sync::Arc;
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{
-    command::{BatchBuilder, compaction::Flush},
-    host::{DurableReply, ToHost},
-    message::{Now, ToSession},
-    peer::ToNode,
-    request::ToShard,
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::replica::DurableReply;
+use chatd_core::rpc::peer::ToNode;
+use chatd_core::rpc::request::ToShard;
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::ToHost;
+use chatd_core::schema::command::BatchBuilder;
+use chatd_core::schema::command::compaction::Flush;
 use logstore::{
     cache::BlockCache,
     key::{Key, Value, Write},

@@ -1,4 +1,6 @@
-use chatd_core::{host::ShardStatus, message::ToSession, request::ToShard};
+use chatd_core::rpc::request::ToShard;
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::ShardStatus;
 use logstore::{
     log_index::{HardState, LogEntry},
     storage::simulated::{Fault, SimulatedDisk},
@@ -378,11 +380,10 @@ fn a_sent_copy_leaves_before_sent() {
         body,
         ids::{SessionId, UserId},
     };
-    use chatd_core::{
-        message::{Origin, ShardPayload},
-        request::Request,
-        router,
-    };
+    use chatd_core::replication::router;
+    use chatd_core::rpc::between_shards::ShardPayload;
+    use chatd_core::rpc::request::Request;
+    use chatd_core::rpc::session::Origin;
 
     let mut now = Now::default();
     // Shards of one worker speak to each other without it.
@@ -401,7 +402,7 @@ fn a_sent_copy_leaves_before_sent() {
         number: 1,
     };
     let asks = |req: u8| {
-        let send = Box::new(chatd_core::features::messages::command::Send {
+        let send = Box::new(chatd_core::schema::command::messages::Send {
             app: "default".into(),
             sender: ann.0,
             sender_name: "ann".into(),

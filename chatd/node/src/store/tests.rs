@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chat_proto::ids::ReplicaId;
-use chatd_core::store::{BodyRef, Direction, Value, memory::MemoryStore};
 use logstore::{
     cache::BlockCache,
     replicas::ReplicaKey,
@@ -15,7 +14,9 @@ use logstore::{
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
-use chatd_core::store::Rules;
+use chatd_core::base::rules::Rules;
+use chatd_core::replication::store::memory::MemoryStore;
+use chatd_core::replication::store::{BodyRef, Direction, Value};
 
 mod lazy;
 

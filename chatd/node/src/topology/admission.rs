@@ -3,14 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chatd_core::{
-    level::Level,
-    topology::{
-        Topology,
-        change::{Refusal, TopologyChange},
-        registry::RegisteredNode,
-    },
-};
+use chatd_core::base::level::Level;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::{Refusal, TopologyChange};
+use chatd_core::replication::topology::registry::RegisteredNode;
 
 /// A node that asks to be admitted.
 #[derive(Clone, Debug)]
@@ -110,7 +106,7 @@ fn check_replacement(
 
 #[cfg(test)]
 mod tests {
-    use chatd_core::topology::placement::{PlacedReplica, Placement};
+    use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
 
     use super::*;
 

@@ -1,14 +1,10 @@
 //! Derives the first topology of a standalone node that becomes a cluster of one member. The replicas
 //! keep their IDs and the cluster keeps its generation, so clients notice nothing.
 
-use chatd_core::{
-    shard::settings,
-    topology::{
-        Topology,
-        placement::{PlacedReplica, Placement},
-        registry::RegisteredNode,
-    },
-};
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
+use chatd_core::replication::topology::registry::RegisteredNode;
+use chatd_core::shard::settings;
 
 use crate::startup::Node;
 

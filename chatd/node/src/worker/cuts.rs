@@ -1,7 +1,10 @@
 //! Hands out the segments of a backup's cut, for the shards that a worker leads.
 
 use chat_proto::{ids::ShardId, media::Address};
-use chatd_core::{features::media, placement::map::SYSTEM, shard::backup, store::Unreadable};
+use chatd_core::features::media;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::store::Unreadable;
+use chatd_core::shard::backup;
 use logstore::snapshot::Snapshot;
 
 use super::state::Worker;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::ids::ShardId;
-use chatd_core::compaction::{DryRun, Pending};
+use chatd_core::runtime::compaction::{DryRun, Pending};
 use logstore::merge::Merged;
 
 use crate::message::Lane;
@@ -51,9 +51,9 @@ pub(super) struct Merges {
     /// Shards whose runs or plans have changed since `ready` was computed.
     pub(super) changed: BTreeSet<ShardId>,
     pub(super) ready: BTreeMap<ShardId, Pending>,
-    /// The result of [`Layout::backlog_bytes`](chatd_core::compaction::Layout::backlog_bytes) from that time.
+    /// The result of [`Layout::backlog_bytes`](chatd_core::runtime::compaction::Layout::backlog_bytes) from that time.
     pub(super) backlog_bytes: BTreeMap<ShardId, u64>,
-    /// The same for [`Layout::trimmed_epoch`](chatd_core::compaction::Layout::trimmed_epoch).
+    /// The same for [`Layout::trimmed_epoch`](chatd_core::runtime::compaction::Layout::trimmed_epoch).
     pub(super) trimmed_epochs: BTreeMap<ShardId, Option<u32>>,
     /// The dry runs that leaders have asked for, until they start.
     pub(super) dry_runs: BTreeMap<ShardId, DryRun>,

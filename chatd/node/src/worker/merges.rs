@@ -4,14 +4,13 @@
 //! snapshots and repairs of a shard in the order in which the worker installs them.
 
 use chat_proto::ids::ShardId;
-use chatd_core::{
-    compaction::{Layout, Pending},
-    host::ToHost,
-    message::Now,
-    placement::map::SYSTEM,
-    shard::{redaction, trimming::OwnKeys},
-    store::ShardStore as _,
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::store::ShardStore as _;
+use chatd_core::runtime::ToHost;
+use chatd_core::runtime::compaction::{Layout, Pending};
+use chatd_core::schema::rows::trimming::OwnKeys;
+use chatd_core::shard::redaction;
 use logstore::{
     merge::{MergeJob, Merged},
     shard::Shard,

@@ -1,7 +1,9 @@
 //! Connects [scrub and repair](crate::repair) to a worker's host, commits and flushes.
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{host::ToHost, message::Now, peer::RepairMessage};
+use chatd_core::base::time::Now;
+use chatd_core::rpc::peer::RepairMessage;
+use chatd_core::runtime::ToHost;
 use logstore::reads::ReadError;
 
 use super::state::{FromWorker, Worker};

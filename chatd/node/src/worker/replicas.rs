@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use chat_proto::ids::{NodeId, ReplicaId, ShardId};
-use chatd_core::{
-    message::{Now, ShardMessage, ShardPayload},
-    topology::{Topology, split::Stage},
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::split::Stage;
+use chatd_core::rpc::between_shards::{ShardMessage, ShardPayload};
 use logstore::{log_index::LogIndex, replicas::ReplicaKey, shard::Shard};
 
 use super::{

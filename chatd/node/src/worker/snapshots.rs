@@ -1,10 +1,13 @@
 //! Sends snapshots to replicas that are too far behind for the log, and installs those that arrive.
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{
-    host::ShardStatus, message::Now, peer::Segments, plant, shard::trimming, store::HardState,
-    topology::MoveLimits,
-};
+use chatd_core::base::plant;
+use chatd_core::base::time::Now;
+use chatd_core::replication::store::HardState;
+use chatd_core::replication::topology::MoveLimits;
+use chatd_core::rpc::peer::Segments;
+use chatd_core::runtime::ShardStatus;
+use chatd_core::schema::rows::trimming;
 use logstore::{
     engine::Append,
     snapshot::{ArrivalError, Arrived, SegmentList, Wanted},

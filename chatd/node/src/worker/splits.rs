@@ -4,20 +4,18 @@
 //! repeats the offer after a crash. A child that has any state ignores the offer.
 
 use chat_proto::ids::{ReplicaId, ShardId};
-use chatd_core::{
-    host::ENTRY_COST,
-    level::Feature,
-    message::{Now, ShardMessage, ShardPayload},
-    placement::map::SYSTEM,
-    recovery::Recovery,
-    shard::{settings, trimming},
-    store::ShardStore,
-    topology::{
-        Topology,
-        capacity::{Capacity, Footprint},
-        split::Stage,
-    },
-};
+use chatd_core::base::level::Feature;
+use chatd_core::base::time::Now;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::store::ShardStore;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::split::Stage;
+use chatd_core::rpc::between_shards::{ShardMessage, ShardPayload};
+use chatd_core::rpc::capacity::{Capacity, Footprint};
+use chatd_core::runtime::ENTRY_COST;
+use chatd_core::runtime::recovery::Recovery;
+use chatd_core::schema::rows::settings::current;
+use chatd_core::schema::rows::trimming;
 use logstore::engine::Append;
 
 use super::{
@@ -192,7 +190,7 @@ impl Worker {
         // A shard that has started empty after a data loss has the map without any Split.
         let began_with_map = |store| {
             trimming::load(store).is_ok_and(|it| it.keys.is_none())
-                && settings::current(store).is_ok_and(|it| it.is_some_and(|it| it.epoch == epoch))
+                && current(store).is_ok_and(|it| it.is_some_and(|it| it.epoch == epoch))
         };
         self.merges.trimmed_epochs.get(&shard) == Some(&Some(epoch))
             || self.host.store(shard).is_some_and(began_with_map)

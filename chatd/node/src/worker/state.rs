@@ -6,12 +6,12 @@ use std::{
 };
 
 use chat_proto::ids::{NodeId, ReplicaId, SessionId, ShardId};
-use chatd_core::{
-    host::{Effect, Host, PeerMessage},
-    message::{ShardMessage, ToSession},
-    peer::Segments,
-    topology::Topology,
-};
+use chatd_core::replication::replica::PeerMessage;
+use chatd_core::replication::topology::Topology;
+use chatd_core::rpc::between_shards::ShardMessage;
+use chatd_core::rpc::peer::Segments;
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::{Effect, Host};
 use logstore::{replicas::ReplicaKey, snapshot::Arrived};
 
 use super::{

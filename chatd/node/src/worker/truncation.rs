@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use chat_proto::ids::ShardId;
-use chatd_core::plant;
+use chatd_core::base::plant;
 use logstore::shard::Shard;
 
 use super::state::{FromWorker, MEMORY_PART, Worker};

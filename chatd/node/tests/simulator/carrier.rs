@@ -3,11 +3,10 @@
 
 use std::{collections::BTreeMap, mem};
 
-use chatd_core::{
-    command::{outbox::Effect, split::Phase},
-    message::{OutboxApplied, OutboxItem, ShardMessage, ShardPayload},
-    request::{Request, ToShard},
-};
+use chatd_core::rpc::between_shards::{OutboxApplied, OutboxItem, ShardMessage, ShardPayload};
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::schema::command::outbox::Effect;
+use chatd_core::schema::settings::seal::Phase;
 use logstore::{engine::Append, log_index::LogEntry, replicas::ReplicaKey};
 
 use crate::chance::Chance;

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{
-    command::{self, Command},
-    host::{Members, membership_batch},
-    topology::placement::{PlacedReplica, Placement},
-};
+use chatd_core::replication::replica::{Members, membership_batch};
+use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
+use chatd_core::schema::command::{self, Command};
 use logstore::log_index::LogEntry;
 
 use crate::{happened::Event, world::index};

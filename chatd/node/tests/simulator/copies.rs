@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::host::{PeerMessage, ShardStatus};
+use chatd_core::replication::replica::PeerMessage;
+use chatd_core::runtime::ShardStatus;
 
 use crate::{
     happened::{Event, Happened},

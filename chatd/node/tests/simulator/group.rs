@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use chat_proto::frame::{self, Body, Frame, group_change::Kind};
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 
 use crate::{
     chance::Chance,

@@ -12,11 +12,12 @@ use chat_proto::{
     frame,
     ids::{MsgId, NodeId, ShardId},
 };
-use chatd_core::{
-    command::{self, Command, split::SplitOrder},
-    host::{DurableReply, ShardStatus},
-    topology::{Topology, placement::PlacedReplica},
-};
+use chatd_core::replication::replica::DurableReply;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::placement::PlacedReplica;
+use chatd_core::runtime::ShardStatus;
+use chatd_core::schema::command::{self, Command};
+use chatd_core::schema::settings::seal::SplitOrder;
 use logstore::log_index::{LogEntry, LogIndex};
 
 use crate::{

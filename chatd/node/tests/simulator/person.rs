@@ -15,11 +15,11 @@ use chat_proto::{
     frame::{self, Body, Frame},
     ids::{NodeId, SessionId, UserId},
 };
-use chatd_core::{
-    message::{Identity, Now},
-    request::{Request, ToShard},
-    session::{Input, Output, Session},
-};
+use chatd_core::base::time::Now;
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::Identity;
+use chatd_core::runtime::step_session;
+use chatd_core::session::{Input, Output, Session};
 
 use crate::{
     chance::Chance,
@@ -313,7 +313,7 @@ impl Person {
         self.leaving.retain(|it| !it.session.is_over());
         let mut out = Vec::new();
         for Connected { session, .. } in &mut self.leaving {
-            session.step(now, Input::Tick, &mut out);
+            step_session(session, now, Input::Tick, &mut out);
         }
         submitted(out)
     }
@@ -328,7 +328,7 @@ impl Person {
             return self.input(now, Input::Overloaded(to));
         };
         let mut out = Vec::new();
-        leaving.session.step(now, Input::Overloaded(to), &mut out);
+        step_session(&mut leaving.session, now, Input::Overloaded(to), &mut out);
         submitted(out)
     }
 
@@ -433,7 +433,7 @@ impl Person {
                 trace::bytes(number, &codec::encode(Encoding::Proto, frame));
                 trace::note(node, || format!("p{number} says {}", trace::frame(frame)));
             }
-            session.step(now, input, &mut out);
+            step_session(session, now, input, &mut out);
             for output in out {
                 match output {
                     Output::Write { bytes, .. } => {

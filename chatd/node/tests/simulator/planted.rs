@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use chatd_core::plant::Plant as Core;
+use chatd_core::base::plant::Plant as Core;
 use logstore::plant::Plant as Disk;
 
 use crate::{

@@ -18,14 +18,15 @@ use chat_node::{
     worker::{FromWorker, ReplicaChange, Worker},
 };
 use chat_proto::ids::{NodeId, SessionId, ShardId};
-use chatd_core::{
-    host::{PeerMessage, ShardStatus, ToHost},
-    message::{Now, ShardMessage, ShardPayload, ToSession},
-    peer::Segments,
-    request::ToShard,
-    store::{Direction, Key, Range, ReadRows as _, Row},
-    topology::Topology,
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::replica::PeerMessage;
+use chatd_core::replication::store::{Direction, Key, Range, ReadRows as _, Row};
+use chatd_core::replication::topology::Topology;
+use chatd_core::rpc::between_shards::{ShardMessage, ShardPayload};
+use chatd_core::rpc::peer::Segments;
+use chatd_core::rpc::request::ToShard;
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::{ShardStatus, ToHost};
 use logstore::{
     engine::Append,
     shard::Shard,

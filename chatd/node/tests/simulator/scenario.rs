@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 
 use crate::chance::Chance;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chat_proto::{error::Code, frame};
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 
 use crate::chance::Chance;
 

@@ -12,11 +12,11 @@ use chat_proto::{
     frame::{self, Body, Frame},
     ids::{SessionId, UserId},
 };
-use chatd_core::{
-    message::{Identity, Now},
-    request::ToShard,
-    session::{Input, Output, Session},
-};
+use chatd_core::base::time::Now;
+use chatd_core::rpc::request::ToShard;
+use chatd_core::rpc::session::Identity;
+use chatd_core::runtime::step_session;
+use chatd_core::session::{Input, Output, Session};
 use record::Record;
 
 use crate::{chance::Chance, sending::Asked, trace, world::index};
@@ -200,7 +200,7 @@ impl Subscriber {
                 trace::note(node, || format!("{who} says {:.200}", format!("{frame:?}")));
             }
             let mut out = Vec::new();
-            connection.session.step(now, input, &mut out);
+            step_session(&mut connection.session, now, input, &mut out);
             for output in out {
                 match output {
                     Output::Write { bytes, .. } => {

@@ -4,7 +4,7 @@
 use std::{cell::Cell, fmt::Debug};
 
 use chat_proto::{frame::Frame, ids::mix64};
-use chatd_core::peer::ToNode;
+use chatd_core::rpc::peer::ToNode;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Between the lines of two nodes.

@@ -18,17 +18,16 @@ use chat_proto::{
     ids::{NodeId, SessionId, ShardId},
     limits::Limits,
 };
-use chatd_core::{
-    compaction,
-    host::{HostSettings, ToHost},
-    level::NodeLevel,
-    message::{Now, ToSession},
-    peer::ToNode,
-    placement::{desired::plan, map::ShardMap},
-    request::{Request, ToShard},
-    session::SessionSettings,
-    topology::placement::PlacedReplica,
-};
+use chatd_core::base::level::NodeLevel;
+use chatd_core::base::time::Now;
+use chatd_core::replication::placement::desired::plan;
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::replication::topology::placement::PlacedReplica;
+use chatd_core::rpc::peer::ToNode;
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::{HostSettings, ToHost, compaction};
+use chatd_core::session::SessionSettings;
 use faults::Ailments;
 use liveness::Probes;
 use logstore::{
@@ -235,7 +234,7 @@ impl World {
             Some(Bug::Carrier(bug)) => carrier = bug,
             None => {}
         }
-        chatd_core::plant::plant(in_core);
+        chatd_core::base::plant::plant(in_core);
         trace::begin();
         crate::changes::begin();
         let count = scenario.nodes;

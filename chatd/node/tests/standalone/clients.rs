@@ -13,19 +13,15 @@ use chat_proto::{
     ids::{NodeId, SessionId, ShardId, UserId},
     limits::Limits,
 };
-use chatd_core::{
-    command::subscription::EventKind,
-    features::{
-        acting::Actor,
-        queues::command::{Endpoint, WebhookChange},
-    },
-    host::ToHost,
-    message::{Identity, Origin, ToSession},
-    placement::map::SYSTEM,
-    request::{Request, ToShard},
-    service::{Call, Reply},
-    session::{Input, Output, Session, SessionSettings},
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::service::{Call, Reply};
+use chatd_core::rpc::session::{Identity, Origin, ToSession};
+use chatd_core::runtime::dispatch::acting::Actor;
+use chatd_core::runtime::{ToHost, step_session};
+use chatd_core::schema::command::queues::{Endpoint, WebhookChange};
+use chatd_core::schema::settings::subscription::EventKind;
+use chatd_core::session::{Input, Output, Session, SessionSettings};
 
 use crate::node::{Node, counting};
 
@@ -232,7 +228,7 @@ impl Node {
         let (mut inputs, mut out) = (VecDeque::from([input]), Vec::with_capacity(16));
         while let Some(input) = inputs.pop_front() {
             counting(&mut self.allocations, || {
-                device.session.step(self.now, input, &mut out)
+                step_session(&mut device.session, self.now, input, &mut out)
             });
             for output in out.drain(..) {
                 match output {

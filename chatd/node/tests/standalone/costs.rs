@@ -10,11 +10,9 @@ use chat_proto::{
     frame::{self, Body, push_subscribe, target::To},
     ids::SessionId,
 };
-use chatd_core::{
-    level::Level,
-    rows::family,
-    service::{Call, Query, Reply},
-};
+use chatd_core::base::level::Level;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::rows::family;
 
 use crate::{
     clients::{block, user},

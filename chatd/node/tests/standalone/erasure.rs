@@ -12,14 +12,10 @@ use chat_proto::{
     frame::{self, Body},
     ids::{InboxKey, ShardId, UserId},
 };
-use chatd_core::{
-    features::erasure::{
-        command::Erasure,
-        message::{Found, Query},
-        procedure::{self, Cluster},
-    },
-    service::{Call, Reply},
-};
+use chatd_core::features::erasure::procedure::{self, Cluster};
+use chatd_core::rpc::service::erasure::{Found, Query};
+use chatd_core::rpc::service::{Call, Reply};
+use chatd_core::schema::command::erasure::Erasure;
 
 use crate::{
     clients::{APP, user},

@@ -4,11 +4,9 @@ use chat_proto::{
     frame::{self, Body, PresenceState, target::To},
     ids::{SessionId, UserId},
 };
-use chatd_core::{
-    level::Level,
-    rows::family,
-    store::{Key, ReadRows as _},
-};
+use chatd_core::base::level::Level;
+use chatd_core::replication::store::{Key, ReadRows as _};
+use chatd_core::schema::rows::family;
 
 use crate::{
     clients::{APP, block, user},

@@ -14,13 +14,10 @@ use chat_node::{
     worker::{FromWorker, Worker},
 };
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{
-    compaction,
-    host::{HostSettings, ToHost},
-    level::{Level, NodeLevel},
-    message::Now,
-    placement::map::ShardMap,
-};
+use chatd_core::base::level::{Level, NodeLevel};
+use chatd_core::base::time::Now;
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::runtime::{HostSettings, ToHost, compaction};
 use logstore::{
     engine,
     segment::{Compression, MapLimits, SegmentOptions},

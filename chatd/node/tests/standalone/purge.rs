@@ -6,7 +6,7 @@ use chat_proto::{
     frame::target::To,
     ids::{ShardId, UserId},
 };
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 
 use crate::{
     clients::{APP, block, user},

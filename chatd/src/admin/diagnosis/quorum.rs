@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_admin::{Cause, Finding};
-use chatd_core::topology::{Member, ShardPlacement, Topology, placement::PlacedReplica};
+use chatd_core::replication::topology::placement::PlacedReplica;
+use chatd_core::replication::topology::{Member, ShardPlacement, Topology};
 
 use crate::{admin::placement::id, peer::PeerStatuses};
 

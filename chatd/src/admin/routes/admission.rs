@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{AddNodeRequest, ErrorCode, PlacementChange, PreviewRequest};
-use chatd_core::topology::{
-    Topology,
-    change::MAX_MEMBERS,
-    planner::{self, Goal},
-};
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::MAX_MEMBERS;
+use chatd_core::replication::topology::planner::{self, Goal};
 
 use super::body::{invalid, parse};
 use crate::{

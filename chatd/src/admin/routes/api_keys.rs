@@ -10,12 +10,11 @@ use axum::{
 };
 use chat_admin::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, ErrorCode};
 use chat_proto::error::Code;
-use chatd_core::{
-    features::queues::{self, command::ApiKeyChange},
-    placement::map::SYSTEM,
-    service::{Call, Query, Reply},
-    session::check_name,
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command;
+use chatd_core::schema::command::queues::ApiKeyChange;
+use chatd_core::session::check_name;
 
 use super::body::invalid;
 use crate::{
@@ -52,7 +51,7 @@ pub(super) async fn create_api_key(
 ) -> Result<(Extension<Detail>, Json<ApiKey>), ApiError> {
     let ApiKeyRequest { app, name, scopes } = parse(&body).map_err(invalid)?;
     let (id, text) = api_key::generate();
-    let key = queues::command::ApiKey {
+    let key = command::queues::ApiKey {
         id,
         app,
         name,
@@ -85,9 +84,9 @@ pub(super) async fn revoke_api_key(
     let id = u64::from_str_radix(&id, 16).map_err(|_| unknown())?;
     let mut found = call(&admin, Call::Read(Query::ApiKeys(Some(id)))).await?;
     let found = found.pop().ok_or_else(unknown)?;
-    let key = queues::command::ApiKey {
+    let key = command::queues::ApiKey {
         id,
-        ..queues::command::ApiKey::default()
+        ..command::queues::ApiKey::default()
     };
     call(&admin, Call::ApiKey(ApiKeyChange { key, delete: true })).await?;
     tracing::info!(id = found.id, app = found.app, "an API key was revoked");
@@ -132,7 +131,7 @@ async fn call(admin: &Admin, call: Call) -> Result<Vec<ApiKey>, ApiError> {
     let Reply::ApiKeys(keys) = reply else {
         return Ok(Vec::new());
     };
-    let shown = |key: queues::command::ApiKey| ApiKey {
+    let shown = |key: command::queues::ApiKey| ApiKey {
         id: format!("{:016x}", key.id),
         app: key.app,
         name: key.name,

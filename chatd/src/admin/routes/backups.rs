@@ -13,10 +13,8 @@ use chat_admin::{
     BackupVerification, Backups, ClusterRole, ErrorCode, PromoteRequest,
 };
 use chat_proto::error::{Code, Refusal};
-use chatd_core::{
-    command::backup::{self, BackupStep, EndBackupJob, JobKind, Role},
-    level::Feature,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::backup::{self, BackupStep, EndBackupJob, JobKind, Role};
 
 use crate::{
     admin::{error::ApiError, state::Admin},

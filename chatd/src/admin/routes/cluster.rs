@@ -12,7 +12,7 @@ use chat_admin::{
     PlannedReplica, RaftGroup, RegisteredNode, Registry, ShardSegments,
 };
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::topology::{self, ShardPlacement};
+use chatd_core::replication::topology::{self, ShardPlacement};
 
 use crate::{
     admin::{

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{ErrorCode, FinalizeRequest, FinalizeStatus};
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use axum::{Json, extract::State};
 use chat_admin::{NodeDetails, Phase, Refusals, Status};
-use chatd_core::{level::Level, placement::map::SYSTEM};
+use chatd_core::base::level::Level;
+use chatd_core::replication::placement::map::SYSTEM;
 
 use crate::admin::{error::ApiError, expiry, readiness::Probe, state::Admin};
 

@@ -12,11 +12,9 @@ use chat_admin::{
     DecommissionRequest, ErrorCode, Moves, Placement, PlacementChange, PlacementRequest,
     RebalanceRequest,
 };
-use chatd_core::topology::{
-    Topology,
-    change::{Desired, TopologyChange},
-    planner::{self, Goal},
-};
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::{Desired, TopologyChange};
+use chatd_core::replication::topology::planner::{self, Goal};
 use serde::Deserialize;
 
 use super::body::{invalid, parse};

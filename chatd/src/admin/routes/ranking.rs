@@ -5,11 +5,12 @@ use std::sync::Arc;
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{AppRanking, ErrorCode, Ranking, RankingDeletion, RankingMode, RankingRequest};
 use chat_proto::error::{Code, Refusal};
-use chatd_core::{
-    features::ranking::{FEATURE_NAMES, command::RankingModel},
-    level::Feature,
-    session::check_name,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::features::ranking::evaluation::evaluation;
+use chatd_core::features::ranking::model::untrained;
+use chatd_core::rpc::service::ranking::FEATURE_NAMES;
+use chatd_core::schema::command::ranking::RankingModel;
+use chatd_core::session::check_name;
 
 use super::body::{invalid, parse};
 use crate::{
@@ -48,16 +49,16 @@ pub(super) async fn set_ranking(
     let (app, pause_ms) = (&request.app, request.pause_ms);
     check_name("app", app).map_err(error)?;
     let mode = match request.mode {
-        RankingMode::Off => chatd_core::features::ranking::command::RankingMode::Off,
-        RankingMode::Shadow => chatd_core::features::ranking::command::RankingMode::Shadow,
-        RankingMode::On => chatd_core::features::ranking::command::RankingMode::On,
+        RankingMode::Off => chatd_core::schema::command::ranking::RankingMode::Off,
+        RankingMode::Shadow => chatd_core::schema::command::ranking::RankingMode::Shadow,
+        RankingMode::On => chatd_core::schema::command::ranking::RankingMode::On,
         RankingMode::Unknown => return Err(invalid("`mode` must be off, shadow or on")),
     };
     if pause_ms.is_some_and(|ms| !(1..=MAX_PAUSE_MS).contains(&ms)) {
         return Err(invalid("the pause must be between 1 ms and 7 days"));
     }
     let change = |model: Option<RankingModel>| {
-        let mut model = model.unwrap_or_else(|| RankingModel::untrained(app));
+        let mut model = model.unwrap_or_else(|| untrained(app));
         model.set_mode(mode);
         if let Some(pause_ms) = pause_ms.filter(|ms| *ms != model.pause_ms) {
             model.pause_ms = pause_ms;
@@ -120,15 +121,15 @@ fn error(refusal: Refusal) -> ApiError {
 }
 
 fn shown(model: &RankingModel) -> AppRanking {
-    let evaluation = model.evaluation();
+    let evaluation = evaluation(&model);
     let (gain_low, gain_high) = evaluation.and_then(|it| it.gain_interval).unzip();
     let names = FEATURE_NAMES.into_iter().map(String::from);
     AppRanking {
         app: model.app.clone(),
         mode: match model.mode() {
-            chatd_core::features::ranking::command::RankingMode::Off => RankingMode::Off,
-            chatd_core::features::ranking::command::RankingMode::Shadow => RankingMode::Shadow,
-            chatd_core::features::ranking::command::RankingMode::On => RankingMode::On,
+            chatd_core::schema::command::ranking::RankingMode::Off => RankingMode::Off,
+            chatd_core::schema::command::ranking::RankingMode::Shadow => RankingMode::Shadow,
+            chatd_core::schema::command::ranking::RankingMode::On => RankingMode::On,
         },
         pause_ms: model.pause_ms,
         sends: model.sends,

@@ -7,11 +7,9 @@ use chat_admin::{
     ErrorCode, Retention, RetentionChange, RetentionOutcome, RetentionPause, RetentionRequest,
     RetentionStatus,
 };
-use chatd_core::{
-    command::settings::{RETENTION_PAUSED, SettingsChange},
-    level::Feature,
-    topology::split::Stage,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::topology::split::Stage;
+use chatd_core::schema::settings::{RETENTION_PAUSED, SettingsChange};
 
 use crate::admin::{
     error::ApiError,

@@ -5,11 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{ClusterSettings, ErrorCode};
 use chat_proto::limits::Limits;
-use chatd_core::{
-    command::settings::SettingsChange,
-    level::Feature,
-    topology::{MoveLimits, change::TopologyChange},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::topology::MoveLimits;
+use chatd_core::replication::topology::change::TopologyChange;
+use chatd_core::schema::settings::SettingsChange;
 use serde::de::IgnoredAny;
 
 use super::body::{invalid, parse};

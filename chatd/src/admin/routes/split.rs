@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{ErrorCode, SplitChange, SplitRequest, SplitSpace, SplitStatus};
-use chatd_core::{
-    command::settings::{RETENTION_PAUSED, SettingsChange},
-    level::Feature,
-    topology::{Topology, change::TopologyChange, split::doublings_to},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::TopologyChange;
+use chatd_core::replication::topology::split::doublings_to;
+use chatd_core::schema::settings::{RETENTION_PAUSED, SettingsChange};
 use tokio::time::{Instant, sleep};
 
 use super::body::{invalid, parse};

@@ -1,7 +1,7 @@
 //! Finds the newest entries of a list that is spread over all shards, without reading a whole page from each.
 
 use chat_proto::ids::ShardId;
-use chatd_core::rows::directory::Entry;
+use chatd_core::schema::rows::directory::Entry;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::api::input::BATCH_CONCURRENCY;

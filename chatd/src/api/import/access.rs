@@ -6,14 +6,10 @@ use chat_proto::{
     frame::{self, Body, Role},
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
-use chatd_core::{
-    conversation::permissions::DEFAULTS,
-    features::{
-        groups::command::GroupData,
-        import::request::{Stamp, backdated},
-    },
-    request::GroupRead,
-};
+use chatd_core::features::import::request::{Stamp, backdated};
+use chatd_core::rpc::request::GroupRead;
+use chatd_core::schema::command::groups::GroupData;
+use chatd_core::schema::rows::permissions::DEFAULTS;
 
 use super::{ImportedGroup, ImportedRange, existing, importer};
 use crate::{

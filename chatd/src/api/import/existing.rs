@@ -4,13 +4,11 @@ use chat_proto::{
     error::{Code, Refusal},
     ids::{GroupId, UserId},
 };
-use chatd_core::{
-    command::subscription::Subscription,
-    features::{erasure, import::request::Checked},
-    request::GroupRead,
-    rows::directory::{Entry, List},
-    service::{Call, Query, Reply},
-};
+use chatd_core::features::import::request::Checked;
+use chatd_core::rpc::request::GroupRead;
+use chatd_core::rpc::service::{self, Call, Query, Reply};
+use chatd_core::schema::rows::directory::{Entry, List};
+use chatd_core::schema::settings::subscription::Subscription;
 
 use crate::{
     api::{groups::read_of, input::Context},
@@ -19,7 +17,7 @@ use crate::{
 
 /// Refuses a name that was ever erased.
 pub(super) async fn check_not_erased(context: &Context, name: &str) -> Result<(), Refusal> {
-    let query = erasure::message::Query::User {
+    let query = service::erasure::Query::User {
         user: UserId::of(&context.app, name),
     };
     match context.api.eraser.ask(query).await?.erased {

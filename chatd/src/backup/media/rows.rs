@@ -7,10 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use anyhow::{Context as _, Result};
 use chat_node::{startup::Config, worker::OpenCut};
 use chat_proto::{ids::UserId, media::Address};
-use chatd_core::{
-    features::media::{command::MediaState, message::MediaQuery},
-    service::{Call, Query, Reply},
-};
+use chatd_core::rpc::service::media::MediaQuery;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::media::MediaState;
 use logstore::{
     cache::BlockCache,
     engine::{self, Recovered},

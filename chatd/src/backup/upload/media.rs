@@ -6,7 +6,7 @@
 use anyhow::{Context as _, Result, ensure};
 use chat_objects::Objects;
 use chat_proto::ids::{MAX_SHARD, ShardId};
-use chatd_core::command::backup::ShardProgress;
+use chatd_core::schema::command::backup::ShardProgress;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::{Error::NotFound, GetOptions, ObjectStoreExt as _};
 use tokio::time::Instant;

@@ -10,10 +10,8 @@ use chat_node::{
     topology::admission::{Applicant, Observed, decide},
 };
 use chat_proto::ids::NodeId;
-use chatd_core::{
-    level::Level,
-    topology::change::{Refusal, TopologyChange},
-};
+use chatd_core::base::level::Level;
+use chatd_core::replication::topology::change::{Refusal, TopologyChange};
 use hyper::StatusCode;
 
 use super::{

@@ -12,15 +12,11 @@ use std::{
 };
 
 use chat_proto::ids::{MAX_SHARD, NodeId, mix64};
-use chatd_core::{
-    command::settings::Bootstrap,
-    level::{Feature, Level},
-    topology::{
-        Topology,
-        placement::{PlacedReplica, Placement},
-        registry::{RegisteredNode, Registry},
-    },
-};
+use chatd_core::base::level::{Feature, Level};
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
+use chatd_core::replication::topology::registry::{RegisteredNode, Registry};
+use chatd_core::schema::settings::Bootstrap;
 use serde::{Deserialize, Serialize};
 
 use crate::{

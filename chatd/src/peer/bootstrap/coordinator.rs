@@ -11,7 +11,8 @@ use chat_node::bootstrap::{
     Candidate, decide, is_called,
     reservation::{Progress, Step},
 };
-use chatd_core::{level::Level, placement::desired::plan};
+use chatd_core::base::level::Level;
+use chatd_core::replication::placement::desired::plan;
 use futures_util::future::{join_all, try_join_all};
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};

@@ -13,7 +13,7 @@ use chat_node::{
     startup::{self, Hooks},
     topology::standalone,
 };
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 //! gets a node ID and a key, and then all get the same initial cluster configuration. The next start
 //! repeats or completes an interrupted bootstrap.
 
-use chatd_core::placement::desired::plan;
+use chatd_core::replication::placement::desired::plan;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use super::cluster_config::{ClusterConfig, ClusterConfigError, Member};

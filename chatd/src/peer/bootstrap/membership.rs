@@ -18,7 +18,7 @@ use std::{
 
 use axum::response::{IntoResponse, Response};
 use chat_proto::ids::NodeId;
-use chatd_core::topology::Topology;
+use chatd_core::replication::topology::Topology;
 use hyper::{Method, StatusCode};
 use tokio::sync::watch;
 
@@ -365,7 +365,7 @@ impl Membership {
 
 #[cfg(test)]
 pub(in crate::peer) mod tests {
-    use chatd_core::level::Level;
+    use chatd_core::base::level::Level;
 
     use super::*;
     use crate::peer::{bootstrap::discovery::BootstrapParameters, transport::certificate};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use chat_proto::ids::NodeId;
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 
 /// A clock with more skew than this is considered wrong.
 pub(super) const WRONG_MS: u64 = 500;

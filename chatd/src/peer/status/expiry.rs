@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chat_proto::ids::ShardId;
-use chatd_core::compaction::Retention;
+use chatd_core::runtime::compaction::Retention;
 use futures_util::future::join_all;
 use hyper::Method;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use chat_proto::ids::NodeId;
-use chatd_core::level::Feature;
+use chatd_core::base::level::Feature;
 use futures_util::future::join_all;
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;

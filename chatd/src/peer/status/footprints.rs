@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use chatd_core::{level::Feature, topology::capacity::Footprint};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::capacity::Footprint;
 use futures_util::future::join_all;
 
 use super::fan_out::get;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chat_node::peers::Peers;
 use chat_proto::ids::NodeId;
-use chatd_core::peer::ToNode;
+use chatd_core::rpc::peer::ToNode;
 
 use super::{
     clock_skew::{self, Clocks},

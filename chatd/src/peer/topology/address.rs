@@ -6,7 +6,8 @@
 use std::{sync::Arc, time::Duration};
 
 use chat_proto::ids::NodeId;
-use chatd_core::{level::Feature, topology::change::TopologyChange};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::topology::change::TopologyChange;
 use futures_util::StreamExt as _;
 use hyper::{Method, StatusCode};
 use tokio::time::sleep;

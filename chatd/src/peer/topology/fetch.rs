@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, pin::pin, sync::Arc};
 
-use chatd_core::topology::Topology;
+use chatd_core::replication::topology::Topology;
 use futures_util::{Stream, StreamExt as _, stream};
 use hyper::Method;
 

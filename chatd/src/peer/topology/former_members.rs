@@ -6,7 +6,8 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use chat_proto::ids::NodeId;
-use chatd_core::{placement::map::SYSTEM, recovery::is_recovered};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::runtime::recovery::is_recovered;
 use futures_util::StreamExt as _;
 use hyper::Method;
 use tokio::time::sleep;

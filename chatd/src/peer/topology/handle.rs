@@ -2,15 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chatd_core::{
-    host::TopologyOutcome,
-    level::Feature,
-    placement::map::SYSTEM,
-    topology::{
-        Topology,
-        change::{Refusal, TopologyChange},
-    },
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::{Refusal, TopologyChange};
+use chatd_core::runtime::TopologyOutcome;
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use tokio::{

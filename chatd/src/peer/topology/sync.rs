@@ -10,7 +10,10 @@ use std::{
 use anyhow::Result;
 use chat_node::topology::{Cache, FromCache};
 use chat_proto::ids::NodeId;
-use chatd_core::{level::Feature, peer::ToNode, placement::map::SYSTEM, topology::Topology};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::topology::Topology;
+use chatd_core::rpc::peer::ToNode;
 use tokio::{
     sync::{Notify, mpsc, watch},
     task::spawn_blocking,

@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use chat_net::trust::{Verifier, explain};
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 use rustls::{
     CertificateError, ClientConfig, CommonState, Error, ServerConfig,
     client::danger::ServerCertVerifier as _,

@@ -20,7 +20,10 @@ use chat_node::{
     peers::{Connection, InboundStream, Incoming, LocalDispatcher, Negotiated, Peers, Way},
 };
 use chat_proto::ids::{NodeId, SessionId, ShardId};
-use chatd_core::{host::ToHost, level::Feature, message::ToSession, request::ToShard};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::request::ToShard;
+use chatd_core::rpc::session::ToSession;
+use chatd_core::runtime::ToHost;
 use futures_util::FutureExt as _;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

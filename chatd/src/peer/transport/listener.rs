@@ -19,7 +19,7 @@ use axum::{
 };
 use chat_node::{fencing::ConnectionToken, peers::Negotiated};
 use chat_proto::ids::ShardId;
-use chatd_core::level::Level;
+use chatd_core::base::level::Level;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use tokio::{

@@ -3,7 +3,8 @@
 //! From protocol 7 on, the dialling node sends its feature level, as a little-endian `u32`, after the
 //! peer handshake. The listening node raises its own level to it before it answers.
 
-use chatd_core::{level::Level, peer::VERSION};
+use chatd_core::base::level::Level;
+use chatd_core::rpc::peer::VERSION;
 use rustls::CommonState;
 
 const PREFIX: &str = "chatd-peer/";

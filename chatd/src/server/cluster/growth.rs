@@ -1,7 +1,7 @@
 //! Refuses to turn a standalone node into a cluster if that is unsafe.
 
 use anyhow::{Result, bail};
-use chatd_core::level::Feature;
+use chatd_core::base::level::Feature;
 
 use crate::{peer::bootstrap::cluster_config, server::data::Data};
 

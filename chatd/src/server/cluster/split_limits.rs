@@ -1,7 +1,7 @@
 //! Finds the numbers of shards to which a node's settings, volume and memory allow a split.
 
 use anyhow::Result;
-use chatd_core::topology::split::MAX_SPLIT_SHARDS;
+use chatd_core::replication::topology::split::MAX_SPLIT_SHARDS;
 use logstore::{
     engine::Options,
     storage::{Storage as _, disk::Disk},

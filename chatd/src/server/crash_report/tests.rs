@@ -1,7 +1,7 @@
 use std::{fs, io};
 
 use chat_proto::ids::ShardId;
-use chatd_core::host::ShardPosition;
+use chatd_core::runtime::ShardPosition;
 
 use super::*;
 use crate::watchdog::Role;

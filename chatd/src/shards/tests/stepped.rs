@@ -2,7 +2,8 @@
 //! disk. Each test controls what is slow or full.
 
 use chat_proto::{error::Code, limits::Limits};
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
+use chatd_core::schema::command::messages::Send;
 use logstore::storage::{Storage as _, simulated::SimulatedDisk};
 use proptest::prelude::*;
 
@@ -264,7 +265,7 @@ impl Stepped {
         let (sender, to_id) = (UserId::of("default", "ann"), UserId::of("default", to));
         let mut id = *uuid::Uuid::now_v7().as_bytes();
         id[12..].copy_from_slice(&number.to_be_bytes());
-        let send = messages::command::Send {
+        let send = Send {
             app: "default".into(),
             sender: sender.0,
             sender_name: "ann".into(),
@@ -298,7 +299,7 @@ impl Stepped {
         self.parts.shards.shared.tell(shard, wanted);
     }
 
-    fn status(&self) -> Vec<chatd_core::host::ShardStatus> {
+    fn status(&self) -> Vec<chatd_core::runtime::ShardStatus> {
         let threads = self.parts.threads.iter();
         let mut all: Vec<_> = threads
             .flat_map(|thread| thread.worker.host().status())

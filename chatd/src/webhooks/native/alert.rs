@@ -11,13 +11,11 @@ use chat_proto::{
     frame::Body,
     ids::{ConversationId, UserId},
 };
-use chatd_core::{
-    access::queued::Item,
-    features::accounts::message::AccountRead,
-    request::{GroupRead, Read, Request, ToShard},
-    router,
-    service::{Call, Query, Reply},
-};
+use chatd_core::access::queued::Item;
+use chatd_core::replication::router;
+use chatd_core::rpc::request::account::AccountRead;
+use chatd_core::rpc::request::{GroupRead, Read, Request, ToShard};
+use chatd_core::rpc::service::{Call, Query, Reply};
 use serde_json::{Value, json};
 use tokio::{sync::OnceCell, time::timeout};
 

@@ -8,7 +8,7 @@ use aws_lc_rs::{
     signature::{RSA_PKCS1_SHA256, RsaKeyPair},
 };
 use chat_proto::frame::NativePush;
-use chatd_core::features::queues::command::FCM_DATA;
+use chatd_core::schema::command::queues::FCM_DATA;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::Mutex, time::timeout};

@@ -16,7 +16,8 @@ use chat_wire::{
     },
     ids::UserId,
 };
-use chatd_core::command::{Command, compaction::LowWaterMark};
+use chatd_core::schema::command::Command;
+use chatd_core::schema::command::compaction::LowWaterMark;
 use tokio_websockets::Message;
 
 use crate::edge::{

@@ -9,11 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use chat_wire::ids::UserId;
-use chatd_core::{
-    command::{BATCH_HEADER_BYTES, BatchBuilder, Command, compaction::Flush},
-    placement::map::ShardMap,
-    router,
-};
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::replication::router;
+use chatd_core::schema::command::compaction::Flush;
+use chatd_core::schema::command::{BATCH_HEADER_BYTES, BatchBuilder, Command};
 use logstore::{
     engine::{self, Append},
     log_index::{HardState, LogEntry},

@@ -1,9 +1,9 @@
 //! Applies changes of a user's account.
 
 pub(crate) mod attach;
-pub(crate) mod data;
-pub(crate) mod devices;
-pub(crate) mod profile;
+mod data;
+mod devices;
+mod profile;
 
 use chat_proto::{
     error::Code,
@@ -11,25 +11,19 @@ use chat_proto::{
     ids::UserId,
 };
 
-use super::{
-    check::check,
-    command::{Account, AccountChange},
-    read::no_such_user,
-};
-use crate::{
-    access::{Actor, UseInbox, authorize, hook, relations},
-    command::subscription::EventKind,
-    features::{mls, moderation},
-    rows::erasure,
-    shard::{
-        changes::Changes,
-        effects::{AccountNotice, Answer, Notice},
-        erased_names::{self, revoke_tokens},
-        keys::{self, Profile, Values as _},
-        profile::{create_inbox, names},
-        view::{Stepped, Stop, View, refuse, user},
-    },
-};
+use super::check::check;
+use super::read::no_such_user;
+use crate::access::{Actor, UseInbox, authorize, hook, relations};
+use crate::features::{mls, moderation};
+use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::rows::erasure;
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::settings::subscription::EventKind;
+use crate::schema::view::{Stepped, Stop, View, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{AccountNotice, Answer, Notice};
+use crate::shard::erased_names::{self, revoke_tokens};
+use crate::shard::profile::{create_inbox, names};
 
 pub(crate) fn apply(shard: &View<'_>, account: &Account, changes: &mut Changes) -> Stepped<()> {
     let user = user(account.user)?;

@@ -9,8 +9,9 @@ use chat_proto::{
     },
 };
 
-use super::command::AccountChange;
-use crate::{command::sanction, features::mls};
+use crate::features::mls;
+use crate::schema::command::accounts::AccountChange;
+use crate::schema::command::sanction;
 
 /// Validates the fields of a change.
 ///

@@ -7,18 +7,15 @@ use chat_proto::{
 };
 
 use super::read;
-use crate::{
-    access,
-    host::context::LeaderContext,
-    level::Feature,
-    message::{Attach, ToSession, restriction::Restriction},
-    rows::erasure,
-    shard::{
-        effects::AccountNotice,
-        keys::{self, Profile, Values as _},
-    },
-    store::{ShardStore, Unreadable},
-};
+use crate::access;
+use crate::base::level::Feature;
+use crate::replication::store::{ShardStore, Unreadable};
+use crate::rpc::restriction::Restriction;
+use crate::rpc::session::{Attach, ToSession};
+use crate::schema::rows::erasure;
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::shard::effects::AccountNotice;
+use crate::shard::leader::LeaderContext;
 
 /// Tells the user's sessions of a change. Returns those that the change ends, each with its error.
 pub(crate) fn changed<S: ShardStore>(
@@ -51,7 +48,7 @@ pub(crate) fn changed<S: ShardStore>(
         }
     };
     for session in sessions {
-        cx.shared.tell(*session, message.clone());
+        cx.out.tell(*session, message.clone());
     }
     Vec::new()
 }
@@ -61,7 +58,7 @@ pub(crate) fn attaching<S: ShardStore>(
     cx: &mut LeaderContext<'_, S>,
     attach: &Attach,
 ) -> Result<(), Unreadable> {
-    let (store, user, level) = (cx.store(), attach.identity.user, cx.shard.level());
+    let (store, user, level) = (cx.store, attach.identity.user, cx.level);
     if !level.has(Feature::Accounts) {
         return Ok(());
     }
@@ -69,13 +66,13 @@ pub(crate) fn attaching<S: ShardStore>(
     let erased = erasure::load_erased(store, user)?.unwrap_or_default();
     let unix_ms = owner.tokens_not_before_ms.max(erased.tokens_not_before_ms);
     if unix_ms > 0 {
-        cx.shared
+        cx.out
             .tell(attach.session, ToSession::TokensNotBefore(unix_ms));
     }
     // A session that reattaches may have missed the end of a mute.
     if owner.mute.is_some() || attach.reattach.is_some() && level.has(Feature::Moderation) {
         let mute = Restriction::Mute(owner.mute.map(|it| *it));
-        cx.shared.tell(attach.session, ToSession::Restriction(mute));
+        cx.out.tell(attach.session, ToSession::Restriction(mute));
     }
     Ok(())
 }
@@ -87,9 +84,9 @@ pub(crate) fn attached<S: ShardStore>(
     attach: &Attach,
 ) -> Result<(), Unreadable> {
     if attach.reattach.is_some()
-        && let Some(page) = read::newest_datum(cx.store(), attach.identity.user)?
+        && let Some(page) = read::newest_datum(cx.store, attach.identity.user)?
     {
-        cx.shared.tell(
+        cx.out.tell(
             attach.session,
             ToSession::Signal(Body::AccountDataPage(page)),
         );

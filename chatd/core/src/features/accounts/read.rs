@@ -8,22 +8,16 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::message::AccountRead;
-use crate::{
-    access::{relations, sanctions},
-    rows::{
-        account::{
-            DataHead, Datum, DatumOf, DeviceName, ProfileFields, data_head_key, datum_key,
-            datum_version_key, device_name_key, profile_fields_key,
-        },
-        family,
-    },
-    shard::{
-        keys::{self, Device, Profile, Values as _},
-        view::Stepped,
-    },
-    store::{ReadRows, Unreadable},
+use crate::access::{relations, sanctions};
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::request::account::AccountRead;
+use crate::schema::rows::account::{
+    DataHead, Datum, DatumOf, DeviceName, ProfileFields, data_head_key, datum_key,
+    datum_version_key, device_name_key, profile_fields_key,
 };
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Device, Profile, Values as _};
+use crate::schema::view::Stepped;
 
 pub(crate) fn no_such_user() -> Refusal {
     Refusal::new(Code::NotFound, "no such user here")

@@ -2,25 +2,19 @@
 
 use chat_proto::{error::Refusal, frame, ids::UserId, limits::PROFILES_A_REQUEST};
 
-use super::{
-    command::{Account, AccountChange, RevokeDevice},
-    message::AccountRead,
-};
-use crate::{
-    cost,
-    level::Feature,
-    message::{Identity, PartRead},
-    request::{Read, Request, ToShard},
-    router,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        hook,
-        parts::Received,
-        sanctions::check_not_muted,
-        work::{Pending, Waiting},
-    },
-};
+use crate::base::level::Feature;
+use crate::replication::router;
+use crate::rpc::cost;
+use crate::rpc::parts::PartRead;
+use crate::rpc::request::account::AccountRead;
+use crate::rpc::request::{Read, Request, ToShard};
+use crate::rpc::session::Identity;
+use crate::schema::command::accounts::{Account, AccountChange, RevokeDevice};
+use crate::session::exchange::{Exchange, Served};
+use crate::session::parts::Received;
+use crate::session::sanctions::check_not_muted;
+use crate::session::work::{Pending, Waiting};
+use crate::session::{check, hook};
 
 /// Serves PROFILE_SET, DEVICE_REVOKE or ACCOUNT_DATA_SET.
 pub(crate) fn change(ex: &mut Exchange<'_>, change: AccountChange) -> Served {

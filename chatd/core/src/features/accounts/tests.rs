@@ -10,19 +10,13 @@ use chat_proto::{
     limits::{ACCOUNT_DATA_VALUE_BYTES, PROFILES_A_REQUEST},
 };
 
-use super::command::{Account, AccountChange};
-use crate::{
-    fixtures::simulated::{
-        Node,
-        requests::{ask, connect},
-    },
-    level::NodeLevel,
-    rows::{
-        account::is_muted,
-        erasure::{Erased, erased_key},
-    },
-    store::Row,
-};
+use crate::base::level::NodeLevel;
+use crate::replication::store::Row;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::{ask, connect};
+use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::rows::account::is_muted;
+use crate::schema::rows::erasure::{Erased, erased_key};
 
 fn revoke(device: u64) -> Body {
     Body::DeviceRevoke(frame::DeviceRevoke { device })

@@ -5,23 +5,18 @@ pub(crate) mod mirrors;
 use bytes::Bytes;
 use chat_proto::{error::Code, event::Header, ids::UserId, limits::BLOCKED_USERS};
 
-use super::command::Block;
-use crate::{
-    access::{Actor, UseInbox, authorize},
-    command::outbox::Effect,
-    rows::{
-        block::{BLOCKED_BY, BLOCKS, key},
-        erasure, family,
-    },
-    shard::{
-        changes::Changes,
-        effects::{Answer, Notice},
-        keys::{self, Conversation, Head, Values as _, values::Named},
-        outbox::Outboxes,
-        view::{Stepped, View, refuse, user},
-    },
-    store::Range,
-};
+use crate::access::{Actor, UseInbox, authorize};
+use crate::replication::store::Range;
+use crate::schema::command::blocks::Block;
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::block::{BLOCKED_BY, BLOCKS, key};
+use crate::schema::rows::keys::values::Named;
+use crate::schema::rows::keys::{self, Conversation, Head, Values as _};
+use crate::schema::rows::{erasure, family};
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{Answer, Notice};
+use crate::shard::outbox::Outboxes;
 
 /// Applies a Block command. Repeating it changes nothing.
 pub(crate) fn commit(shard: &View<'_>, block: &Block, changes: &mut Changes) -> Stepped<()> {

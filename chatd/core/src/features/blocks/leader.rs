@@ -5,18 +5,15 @@ use chat_proto::{
     limits::{BLOCKED_USERS, BLOCKERS, CREATED_GROUPS},
 };
 
-use crate::{
-    conversation::history,
-    host::context::LeaderContext,
-    level::Feature,
-    message::{ToSession, restriction::Restriction},
-    rows::{
-        block::{BLOCKED_BY, BLOCKS, key},
-        family,
-    },
-    shard::keys::{self, Values as _},
-    store::{ShardStore, Unreadable},
-};
+use crate::base::level::Feature;
+use crate::replication::store::{ShardStore, Unreadable};
+use crate::rpc::restriction::Restriction;
+use crate::rpc::session::ToSession;
+use crate::schema::rows::block::{BLOCKED_BY, BLOCKS, key};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::shard::conversation::history;
+use crate::shard::leader::LeaderContext;
 
 /// Tells a session all restrictions. A new one knows of none, so `is_new` saves an empty message.
 pub(crate) fn tell_all<S: ShardStore>(
@@ -25,12 +22,12 @@ pub(crate) fn tell_all<S: ShardStore>(
     user: UserId,
     is_new: bool,
 ) -> Result<(), Unreadable> {
-    if !cx.shard.level().has(Feature::Privacy) {
+    if !cx.level.has(Feature::Privacy) {
         return Ok(());
     }
     let limit = BLOCKED_USERS as usize + BLOCKERS + 1;
     let rows = cx
-        .store()
+        .store
         .range(&keys::all(user.key(), family::BLOCK, &[], limit))?;
     if !rows.is_empty() || !is_new {
         let [blocked, blockers] = [BLOCKS, BLOCKED_BY].map(|direction| {
@@ -41,10 +38,10 @@ pub(crate) fn tell_all<S: ShardStore>(
             keys.map(|key| UserId(key.number(1))).collect()
         });
         let blocks = Restriction::Blocks { blocked, blockers };
-        cx.shared.tell(session, ToSession::Restriction(blocks));
+        cx.out.tell(session, ToSession::Restriction(blocks));
     }
-    if history::read_head(cx.store(), user.key())?.created_groups >= CREATED_GROUPS {
-        cx.shared
+    if history::read_head(cx.store, user.key())?.created_groups >= CREATED_GROUPS {
+        cx.out
             .tell(session, ToSession::Restriction(Restriction::GroupLimit));
     }
     Ok(())
@@ -68,8 +65,8 @@ pub(crate) fn block_changed<S: ShardStore>(
     owner: UserId,
     other: UserId,
 ) -> Result<(), Unreadable> {
-    if cx.shard.level().has(Feature::Privacy) && !cx.delivery.of_user(owner).is_empty() {
-        let has = |direction| cx.store().has(&key(owner, direction, other));
+    if cx.level.has(Feature::Privacy) && !cx.delivery.of_user(owner).is_empty() {
+        let has = |direction| cx.store.has(&key(owner, direction, other));
         let (is_blocked, is_blocker) = (has(BLOCKS)?, has(BLOCKED_BY)?);
         tell(
             cx,
@@ -87,7 +84,6 @@ pub(crate) fn block_changed<S: ShardStore>(
 /// Tells all sessions of a user.
 pub(crate) fn tell<S: ShardStore>(cx: &mut LeaderContext<'_, S>, user: UserId, news: &Restriction) {
     for session in cx.delivery.of_user(user) {
-        cx.shared
-            .tell(*session, ToSession::Restriction(news.clone()));
+        cx.out.tell(*session, ToSession::Restriction(news.clone()));
     }
 }

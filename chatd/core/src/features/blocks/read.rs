@@ -3,18 +3,12 @@
 use bytes::Bytes;
 use chat_proto::{error::Code, frame, ids::UserId};
 
-use crate::{
-    access::masks,
-    rows::{
-        block::{BLOCKS, key},
-        family,
-    },
-    shard::{
-        keys::{self, values::Named},
-        view::{Stepped, refuse},
-    },
-    store::ReadRows,
-};
+use crate::access::masks;
+use crate::replication::store::ReadRows;
+use crate::schema::rows::block::{BLOCKS, key};
+use crate::schema::rows::keys::values::Named;
+use crate::schema::rows::{family, keys};
+use crate::schema::view::{Stepped, refuse};
 
 /// A page of the users whom `owner` has blocked, by id.
 pub(crate) fn page(

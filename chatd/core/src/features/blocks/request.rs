@@ -5,17 +5,13 @@ use chat_proto::{
     frame,
 };
 
-use super::command;
-use crate::{
-    cost,
-    level::Feature,
-    message::Identity,
-    request::{Read, Request},
-    session::{
-        check,
-        exchange::{Exchange, Served},
-    },
-};
+use crate::base::level::Feature;
+use crate::rpc::cost;
+use crate::rpc::request::{Read, Request};
+use crate::rpc::session::Identity;
+use crate::schema::command::blocks::Block;
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
 
 /// Serves BLOCK.
 pub(crate) fn block(ex: &mut Exchange<'_>, frame: frame::Block) -> Served {
@@ -35,7 +31,7 @@ pub(crate) fn list(ex: &mut Exchange<'_>, get: &frame::BlockedGet) -> Served {
     ex.ask_page(ex.to_inbox(Read::Blocked { cursor, limit }))
 }
 
-fn command_of(frame: frame::Block, identity: &Identity) -> Result<command::Block, Refusal> {
+fn command_of(frame: frame::Block, identity: &Identity) -> Result<Block, Refusal> {
     let (other, other_name) = check::target(frame.user, &identity.app)?;
     if other == identity.user {
         return Err(Refusal::new(
@@ -43,7 +39,7 @@ fn command_of(frame: frame::Block, identity: &Identity) -> Result<command::Block
             "users cannot block themselves: name another user",
         ));
     }
-    Ok(command::Block {
+    Ok(Block {
         user: identity.user.0,
         other: other.0,
         other_name,

@@ -6,11 +6,11 @@ use chat_proto::{
     frame::{self, Body, PresenceState, target::To},
 };
 
-use crate::fixtures::simulated::{
-    Node,
-    requests::{group_of, marks_get, seen, shown, subscribe, types, typing},
-    users::{Op, User},
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::{
+    group_of, marks_get, seen, shown, subscribe, types, typing,
 };
+use crate::runtime::fixtures::simulated::users::{Op, User};
 
 fn set(node: &mut Node, who: User, to: To, blocked: bool) -> Result<(), Code> {
     let user = Some(frame::Target { to: Some(to) });

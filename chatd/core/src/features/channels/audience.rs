@@ -7,7 +7,7 @@ use chat_proto::{
     limits::CHANNELS_LISTED,
 };
 
-use crate::conversation::channel::Membership;
+use crate::schema::rows::channel::Membership;
 
 /// The interval at which a shard checks for missed heads, and so the longest delay after a lost announcement.
 const POLL_MS: u64 = 5_000;

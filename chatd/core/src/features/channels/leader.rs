@@ -12,29 +12,26 @@ use chat_proto::{
     ids::{GroupId, SessionId, ShardId, UserId},
 };
 
-use super::{
-    announcer::Announcer,
-    audience::{Audience, Followed},
-    exchanges::Exchanges,
-    message::ChannelHead,
-    read,
-};
-use crate::{
-    access::announced::Announced,
-    conversation::{
-        channel::{self, Membership},
-        group::{self, Group},
-        page::{ChannelFrom, Page},
-    },
-    delivery::Feed,
-    host::context::LeaderContext,
-    level::Feature,
-    message::{Origin, Part, PartEpoch, ShardPayload, ToSession},
-    plant::is_planted,
-    router,
-    shard::{effects::ChannelNotice, keys::Values as _},
-    store::{ShardStore, Unreadable},
-};
+use super::announcer::Announcer;
+use super::audience::{Audience, Followed};
+use super::exchanges::Exchanges;
+use super::read;
+use crate::access::announced::Announced;
+use crate::base::level::Feature;
+use crate::base::plant::is_planted;
+use crate::replication::router;
+use crate::replication::store::{ShardStore, Unreadable};
+use crate::rpc::between_shards::ShardPayload;
+use crate::rpc::between_shards::channel::ChannelHead;
+use crate::rpc::page::{ChannelFrom, Page};
+use crate::rpc::parts::{Part, PartEpoch};
+use crate::rpc::session::{Origin, ToSession};
+use crate::schema::rows::channel::{self, Membership};
+use crate::schema::rows::group::{self, Group};
+use crate::schema::rows::keys::Values as _;
+use crate::shard::effects::ChannelNotice;
+use crate::shard::leader::LeaderContext;
+use crate::shard::leader::delivery::Feed;
 
 /// The most bytes of events in a GROUP_HEAD. No credit holds that frame back, so clients read longer
 /// events with HISTORY.
@@ -60,7 +57,7 @@ impl Channels {
     ) {
         match notice {
             ChannelNotice::Appended(seq) => {
-                self.announcer.appended(cx.shared.now.mono_ms, group, seq);
+                self.announcer.appended(cx.now.mono_ms, group, seq);
             }
             ChannelNotice::Joined(user, membership) => {
                 // The head may have overtaken the join, and then no announcement follows. The session
@@ -81,7 +78,7 @@ impl Channels {
         session: SessionId,
         user: UserId,
     ) -> Result<(), Unreadable> {
-        for (group, membership) in channel::read_memberships(cx.store(), user)? {
+        for (group, membership) in channel::read_memberships(cx.store, user)? {
             self.audience.add(user, group, membership);
             self.tell_head(cx, session, group);
         }
@@ -100,7 +97,7 @@ impl Channels {
             && let Some(membership) = followed.members.get(&feed.user)
         {
             if is_told(feed, followed, membership) {
-                cx.shared.tell(session, signal(group, followed, Vec::new()));
+                cx.out.tell(session, signal(group, followed, Vec::new()));
             } else {
                 followed.untold.insert(session);
             }
@@ -112,10 +109,10 @@ impl Channels {
         &mut self,
         cx: &mut LeaderContext<'_, S>,
     ) -> Result<(), Unreadable> {
-        let (now_ms, store) = (cx.shared.now.mono_ms, cx.store());
+        let (now_ms, store) = (cx.now.mono_ms, cx.store);
         while let Some((of, after_seq)) = self.announcer.next(now_ms) {
-            let head = read::announcement(store, of, cx.shard.generation(), Some(after_seq))?;
-            for shard in group::member_shards(store, &cx.shared.settings.map, of)? {
+            let head = read::announcement(store, of, cx.generation, Some(after_seq))?;
+            for shard in group::member_shards(store, cx.map, of)? {
                 self.announce(cx, shard, head.clone())?;
             }
             let row = store.load::<Group>(&group::group_key(of))?;
@@ -132,11 +129,11 @@ impl Channels {
                 self.tell_head(cx, session, group);
             }
         }
-        if !cx.shard.level().has(Feature::Checksums) {
+        if !cx.level.has(Feature::Checksums) {
             self.poll(cx, self.audience.known().collect());
             return Ok(());
         }
-        let home = |(group, _)| router::of_group(&cx.shared.settings.map, group);
+        let home = |(group, _)| router::of_group(cx.map, group);
         for home in self.audience.known().map(home).collect::<BTreeSet<_>>() {
             let checksum = self.with_homes.checksum(home);
             cx.send_to_shard(home, ShardPayload::HeadsChecksum(checksum));
@@ -148,7 +145,7 @@ impl Channels {
     fn poll<S: ShardStore>(&mut self, cx: &mut LeaderContext<'_, S>, known: Vec<(GroupId, u64)>) {
         let mut by_home: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
         for (group, seq) in known {
-            let home = router::of_group(&cx.shared.settings.map, group);
+            let home = router::of_group(cx.map, group);
             by_home.entry(home).or_default().push((group, seq));
         }
         for (home, channels) in by_home {
@@ -170,7 +167,7 @@ impl Channels {
         let own = self
             .with_members
             .checksum(from)
-            .wrapping_add(cx.shard.generation().into());
+            .wrapping_add(cx.generation.into());
         if own != checksum {
             cx.send_to_shard(from, ShardPayload::HeadsDiffer(own));
         }
@@ -184,7 +181,7 @@ impl Channels {
         checksum: u64,
     ) {
         self.with_homes.adopt(home, checksum);
-        let is_there = |(group, _): &_| router::of_group(&cx.shared.settings.map, *group) == home;
+        let is_there = |(group, _): &_| router::of_group(cx.map, *group) == home;
         let known = self.audience.known().filter(is_there).collect();
         self.poll(cx, known);
     }
@@ -199,7 +196,7 @@ impl Channels {
         self.with_members.count_poll(from, known);
         for (of, seq) in known {
             // The answer has no events, so that a poll reads no bodies from the disk.
-            let head = read::announcement(cx.store(), *of, cx.shard.generation(), None)?;
+            let head = read::announcement(cx.store, *of, cx.generation, None)?;
             if head.seq != *seq {
                 self.announce(cx, from, head)?;
             }
@@ -213,8 +210,7 @@ impl Channels {
         to: ShardId,
         mut head: ChannelHead,
     ) -> Result<(), Unreadable> {
-        head.members_seq =
-            channel::load_members_sent(cx.store(), &cx.shared.settings.map, head.group, to)?;
+        head.members_seq = channel::load_members_sent(cx.store, cx.map, head.group, to)?;
         self.with_members.count_head(to, &head);
         cx.send_to_shard(to, ShardPayload::ChannelHead(head));
         Ok(())
@@ -236,21 +232,15 @@ impl Channels {
             (followed.generation, followed.seq, followed.checked_seq) = (head.generation, 0, 0);
         }
         let bytes = head.events.iter().map(Announced::frame_bytes).sum();
-        let (now_ms, further) = (
-            cx.shared.now.mono_ms,
-            head.events.len().saturating_sub(1) as u64,
-        );
-        let is_inline = bytes <= INLINE_BYTES
-            && (further == 0 || cx.shared.channel_events.passes(now_ms).is_ok());
+        let (now_ms, further) = (cx.now.mono_ms, head.events.len().saturating_sub(1) as u64);
+        let is_inline =
+            bytes <= INLINE_BYTES && (further == 0 || cx.out.channel_events.passes(now_ms).is_ok());
         if !is_inline {
-            cx.shared
-                .caches
-                .channel_tails
-                .insert(cx.shared.now.mono_ms, head);
+            cx.channel_tails.insert(cx.now.mono_ms, head);
         } else if head.seq > followed.seq {
-            cx.shared.caches.channel_tails.remove(head.group);
+            cx.channel_tails.remove(head.group);
         }
-        let is_checked = read::has_members_of(cx.store(), head)? || is_planted!(TrustsStaleMembers);
+        let is_checked = read::has_members_of(cx.store, head)? || is_planted!(TrustsStaleMembers);
         if is_checked {
             followed.checked_seq = followed.checked_seq.max(head.seq);
         }
@@ -261,7 +251,7 @@ impl Channels {
         let inline = (is_checked && is_inline).then(|| {
             head.events
                 .iter()
-                .map(|it| it.decode_in_shard(cx.store()))
+                .map(|it| it.decode_in_shard(cx.store))
                 .collect()
         });
         let events: Vec<_> = inline.flatten().unwrap_or_default();
@@ -270,21 +260,20 @@ impl Channels {
             for session in cx.delivery.of_user(*user) {
                 let feed = cx.delivery.feed(*session);
                 if feed.is_some_and(|feed| is_told(feed, followed, membership)) {
-                    let is_busy = cx.shared.too_busy_for(bytes).contains(&session.node);
+                    let is_busy = cx.out.too_busy_for(bytes).contains(&session.node);
                     let inline = events.iter().filter(|_| !is_busy).cloned();
-                    let shown = inline.map(|it| it.for_member(cx.store(), *user, membership, true));
+                    let shown = inline.map(|it| it.for_member(cx.store, *user, membership, true));
                     let events: Vec<_> = shown
                         .filter_map(Result::transpose)
                         .collect::<Result<_, _>>()?;
-                    cx.shared
+                    cx.out
                         .count_bytes(session.node, if events.is_empty() { 0 } else { bytes });
-                    cx.shared.counters.delivered += events.len() as u64;
-                    cx.shared
+                    cx.out.delivered += events.len() as u64;
+                    cx.out
                         .channel_events
                         .take(now_ms, further.min(events.len() as u64));
-                    cx.shared.fanned_out += 1;
-                    cx.shared
-                        .tell(*session, signal(head.group, followed, events));
+                    cx.out.fanned_out += 1;
+                    cx.out.tell(*session, signal(head.group, followed, events));
                 } else {
                     followed.untold.insert(*session);
                 }
@@ -310,8 +299,8 @@ impl Channels {
             },
             None => ToSession::Part {
                 req,
-                shard: cx.shard.id,
-                epoch: PartEpoch(cx.shard.epoch()),
+                shard: cx.shard,
+                epoch: PartEpoch(cx.epoch),
                 part: Box::new(Part::AskHome {
                     group,
                     from: ChannelFrom::AfterSeq(after_seq),
@@ -319,7 +308,7 @@ impl Channels {
                 }),
             },
         };
-        cx.shared.tell(session, message);
+        cx.out.tell(session, message);
     }
 
     fn cached_page<S: ShardStore>(
@@ -334,27 +323,20 @@ impl Channels {
         let followed = self.audience.get(group)?;
         let membership = followed.members.get(&feed.user)?;
         let first_seq = after_seq.checked_add(1)?.max(membership.joined_seq);
-        if followed.checked_seq < followed.seq
-            || !cx.shared.caches.channel_tails.reaches(group, followed.seq)
-        {
+        if followed.checked_seq < followed.seq || !cx.channel_tails.reaches(group, followed.seq) {
             return None;
         }
-        let (now_ms, generation) = (cx.shared.now.mono_ms, followed.generation);
+        let (now_ms, generation) = (cx.now.mono_ms, followed.generation);
         let cached = cx
-            .shared
-            .caches
             .channel_tails
             .events(now_ms, group, generation, first_seq)?;
         let measure = |event: &frame::Event| codec::event_len(feed.encoding, event);
         let mut page = Page::new(group, limit, &measure);
         for event in cached.take_while(|it| it.header().group_seq <= followed.checked_seq) {
             // The home reports a row that cannot be read.
-            let shown = event.decode_in_shard(cx.store())?.for_member(
-                cx.store(),
-                feed.user,
-                membership,
-                false,
-            );
+            let shown = event
+                .decode_in_shard(cx.store)?
+                .for_member(cx.store, feed.user, membership, false);
             if !page.push(shown.ok()??) {
                 break;
             }

@@ -8,17 +8,13 @@ use chat_proto::{
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
 
-use crate::{
-    conversation::{
-        channel::{self, membership_key},
-        heads::read_heads,
-        marks::{self, Mark},
-        page::{ChannelFrom, HistoryFrom},
-    },
-    message::{ChannelList, Part, SortedPage},
-    shard::keys::{self, Values as _},
-    store::{ReadRows, Unreadable},
-};
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::page::{ChannelFrom, HistoryFrom};
+use crate::rpc::parts::{ChannelList, Part, SortedPage};
+use crate::schema::rows::channel::{self, membership_key};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::marks::{self, Mark};
+use crate::shard::conversation::heads::read_heads;
 
 /// Redirects HISTORY of one of the user's channels to its home.
 pub(crate) fn redirect(

@@ -10,26 +10,20 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::message::ChannelHead;
-use crate::{
-    access::{
-        Actor, GroupAccess, Home, InGroup, Join, Reader, Stored, announced::Announced, authorize,
-        masks, visible,
-    },
-    conversation::{
-        channel::{Index, MembersSeq, index_key, members_applied_key},
-        group::{self, Group, load_head},
-        log::{Log, Target},
-        page::{ChannelFrom, Page, cursor_at},
-    },
-    features::mentions,
-    message::{ChannelList, SortedPage, parts::PART_BYTES},
-    shard::{
-        keys::{self, Values as _},
-        view::{Stepped, answer_of, refuse},
-    },
-    store::{Direction, Key, Range, ReadRows, Row, Unreadable},
+use crate::access::announced::Announced;
+use crate::access::{
+    Actor, GroupAccess, Home, InGroup, Join, Reader, Stored, authorize, masks, visible,
 };
+use crate::features::mentions;
+use crate::replication::store::{Direction, Key, Range, ReadRows, Row, Unreadable};
+use crate::rpc::between_shards::channel::ChannelHead;
+use crate::rpc::page::{ChannelFrom, Page, cursor_at};
+use crate::rpc::parts::{ChannelList, PART_BYTES, SortedPage};
+use crate::schema::rows::channel::{Index, MembersSeq, index_key, members_applied_key};
+use crate::schema::rows::group::{self, Group, load_head};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::view::{Stepped, answer_of, refuse};
 
 /// Whether this shard has applied exactly the membership changes that the home had sent it at a head.
 pub(crate) fn has_members_of(

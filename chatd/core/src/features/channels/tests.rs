@@ -7,22 +7,15 @@ use chat_proto::{
     ids::{GroupId, SessionId, UserId},
 };
 
-use crate::{
-    conversation::{channel, group},
-    features::{
-        channels,
-        queues::{self, command::PushChange},
-    },
-    fixtures::simulated::{
-        Node,
-        requests::{ask, connect, history_get, marks_get},
-        text_of,
-        users::Op,
-    },
-    router,
-    rows::queue::PUSH_QUEUE,
-    store::ShardStore as _,
-};
+use crate::features::{channels, queues};
+use crate::replication::router;
+use crate::replication::store::ShardStore as _;
+use crate::runtime::fixtures::simulated::requests::{ask, connect, history_get, marks_get};
+use crate::runtime::fixtures::simulated::users::Op;
+use crate::runtime::fixtures::simulated::{Node, text_of};
+use crate::schema::command::queues::PushChange;
+use crate::schema::rows::queue::PUSH_QUEUE;
+use crate::schema::rows::{channel, group};
 
 /// A node with a channel that `ann` owns.
 struct Channel {
@@ -613,10 +606,8 @@ fn a_head_that_waited_for_the_event_of_the_join_is_sent_with_the_next_poll() {
 
 #[test]
 fn a_head_that_overtook_the_join_is_sent_with_the_next_poll() {
-    use crate::{
-        host::Effect,
-        message::{ShardMessage, ShardPayload},
-    };
+    use crate::rpc::between_shards::{ShardMessage, ShardPayload};
+    use crate::runtime::interface::Effect;
     let mut channel = Channel::with(&[]);
     let (group, to) = (GroupId(channel.group), channel.node.shard_of("ann"));
     let mut names = (0..).map(|number| format!("bob-{number}"));

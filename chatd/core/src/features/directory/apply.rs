@@ -2,17 +2,13 @@
 
 use chat_proto::ids::InboxKey;
 
-use super::command::Backfill;
-use crate::{
-    conversation::group::{Group, group_key_at},
-    rows::directory::{self, List, Scan},
-    service::Reply,
-    shard::{
-        changes::Changes,
-        keys::{self, Profile, Values as _},
-        view::{Stepped, View},
-    },
-};
+use crate::rpc::service::Reply;
+use crate::schema::command::directory::Backfill;
+use crate::schema::rows::directory::{self, List, Scan};
+use crate::schema::rows::group::{Group, group_key_at};
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
 
 /// Applies a Backfill command. Repeating it changes nothing.
 pub(crate) fn backfill(shard: &View<'_>, page: &Backfill, changes: &mut Changes) -> Stepped<()> {

@@ -1,11 +1,9 @@
 //! Reads a shard's part of a list, and finds the users and groups that are not listed yet.
 
-use super::command::Backfill;
-use crate::{
-    rows::directory::{self, Entry, List, Listed, Scan},
-    shard::keys::{self, Values as _},
-    store::{Direction, Range, ReadRows, Unreadable},
-};
+use crate::replication::store::{Direction, Range, ReadRows, Unreadable};
+use crate::schema::command::directory::Backfill;
+use crate::schema::rows::directory::{self, Entry, List, Listed, Scan};
+use crate::schema::rows::keys::{self, Values as _};
 
 /// The inboxes and groups that one command lists.
 const BACKFILL_INBOXES: usize = 256;

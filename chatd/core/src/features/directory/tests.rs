@@ -7,22 +7,19 @@ use chat_proto::{
 };
 
 use super::read;
-use crate::{
-    command::{rules::Rules, settings::Settings, subscription::Subscription},
-    features::{acting::Actor, groups::command::GroupData},
-    fixtures::{
-        simulated::{
-            Node,
-            requests::{group_state, history_get},
-            team::Team,
-            users::User,
-        },
-        world::{World, member, person},
-    },
-    level::Level,
-    message::ToSession,
-    rows::directory::{Entry, List},
-};
+use crate::base::level::Level;
+use crate::base::rules::Rules;
+use crate::rpc::session::ToSession;
+use crate::runtime::dispatch::acting::Actor;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::{group_state, history_get};
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::User;
+use crate::runtime::fixtures::world::{World, member, person};
+use crate::schema::command::groups::GroupData;
+use crate::schema::rows::directory::{Entry, List};
+use crate::schema::settings::Settings;
+use crate::schema::settings::subscription::Subscription;
 
 fn create(node: &mut Node, members: &[&str], channel: bool) -> Result<frame::GroupState, Code> {
     let (limits, map) = (node.settings.limits, node.settings.map.clone());

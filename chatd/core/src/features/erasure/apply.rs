@@ -4,7 +4,7 @@
 //! While a user is closed, no command adds anything by or for that user. Every message of the old account
 //! therefore has an id up to the cutoff that reopening stores, wherever it is still in flight.
 
-pub(crate) mod ledger;
+pub(super) mod ledger;
 
 use chat_proto::{
     error::Code,
@@ -12,31 +12,24 @@ use chat_proto::{
     limits::AFTER_AHEAD_MS,
 };
 
-use super::{
-    command::{Erase, EraseStep, Erasure, Rewrite},
-    message::Found,
-};
-use crate::{
-    command::{compaction::Merge, settings::Settings},
-    features::blocks,
-    rows::{
-        account::{DataHead, data_head_key},
-        erasure::{self, Erased, Reopen, erased_key, state_key},
-        family::INBOX_FLOOR,
-        removed::ALL_IDS,
-    },
-    service::Reply,
-    shard::{
-        changes::Changes,
-        compaction,
-        effects::{AccountNotice, Notice},
-        keys::{self, Head, Last, Values as _},
-        listing,
-        purge::{self, schedule_texts},
-        view::{Stepped, View, refuse, user},
-    },
-    store::Key,
-};
+use crate::features::blocks;
+use crate::replication::store::Key;
+use crate::rpc::service::Reply;
+use crate::rpc::service::erasure::Found;
+use crate::schema::command::compaction::Merge;
+use crate::schema::command::erasure::{Erase, EraseStep, Erasure, Rewrite};
+use crate::schema::rows::account::{DataHead, data_head_key};
+use crate::schema::rows::erasure::{self, Erased, Reopen, erased_key, state_key};
+use crate::schema::rows::family::INBOX_FLOOR;
+use crate::schema::rows::keys::{self, Head, Last, Values as _};
+use crate::schema::rows::progress;
+use crate::schema::rows::removed::ALL_IDS;
+use crate::schema::settings::Settings;
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{AccountNotice, Notice};
+use crate::shard::purge::{self, schedule_texts};
+use crate::shard::{compaction, listing};
 
 /// Records how far the rewrites are planned, if this accepted merge is one. A merge that drops expired
 /// messages needs a purge round, because queues and the WAL may still have their texts.
@@ -52,7 +45,7 @@ pub(crate) fn planned(shard: &View<'_>, merge: &Merge, changes: &mut Changes) ->
             changes.put(state_key(), &state);
         }
     } else if shard.context.rules.has_privacy() {
-        let progress = compaction::progress(shard)?;
+        let progress = progress::progress(shard)?;
         if (progress.purged_through + 1..=progress.expired_through).contains(&newest.position) {
             schedule_texts(shard, [ALL_IDS], changes)?;
         }

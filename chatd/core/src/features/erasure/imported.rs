@@ -8,26 +8,17 @@ use chat_proto::{
     limits::{EVENT_BATCH, EVENT_BATCH_BYTES},
 };
 
-use super::message::LogPlace;
-use crate::{
-    access::{
-        Reader, Stored, masks,
-        reactions::{are_deleted, are_erased},
-        visible,
-    },
-    conversation::{
-        group::{Member, is_channel, log_key, member_key},
-        locate::{has_text, is_message},
-        log::Target,
-        overlay::Reactions,
-    },
-    rows::{
-        directory::{self, Entry, List},
-        erasure::load_erased,
-    },
-    shard::keys::{self, Values as _},
-    store::{ReadRows, Unreadable},
-};
+use crate::access::reactions::{are_deleted, are_erased};
+use crate::access::{Reader, Stored, masks, visible};
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::service::erasure::LogPlace;
+use crate::schema::rows::directory::{self, Entry, List};
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::group::{Member, is_channel, log_key, member_key};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::log::Target;
+use crate::schema::rows::overlay::Reactions;
+use crate::shard::conversation::locate::{has_text, is_message};
 
 /// The most groups and log entries that one query looks at.
 const GROUPS: usize = 256;

@@ -20,17 +20,13 @@ use chat_proto::{
     },
 };
 
-use super::{
-    apply::ledger::stored_form,
-    command::{Erase, EraseStep, Erasure, Rewrite, RoundReport},
-    message::{Found, OutboxMark, Query},
-};
-use crate::{
-    placement::map::SYSTEM,
-    plant::is_planted,
-    rows::erasure::{Ledger, Reopen},
-    service::{self, Call},
-};
+use super::apply::ledger::stored_form;
+use crate::base::plant::is_planted;
+use crate::replication::placement::map::SYSTEM;
+use crate::rpc::service::erasure::{Found, OutboxMark, Query};
+use crate::rpc::service::{self, Call};
+use crate::schema::command::erasure::{Erase, EraseStep, Erasure, Rewrite, RoundReport};
+use crate::schema::rows::erasure::{Ledger, Reopen};
 
 /// A round begins when a deletion has used this fraction of its deadline. The rest is left for the
 /// rewrites, and for nodes that are down.

@@ -6,31 +6,22 @@ use chat_proto::{
     limits::{EVENT_BATCH, EVENT_BATCH_BYTES},
 };
 
-use super::{
-    command::Erasure,
-    imported,
-    message::{Found, GroupOfUser, OutboxMark, Query},
+use super::imported;
+use crate::access::{Reader, Stored, Visible, masks, relations, visible};
+use crate::replication::store::{Range, ReadRows, Unreadable};
+use crate::rpc::service::erasure::{Found, GroupOfUser, OutboxMark, Query};
+use crate::schema::command::erasure::Erasure;
+use crate::schema::rows::channel::{Index, index_key, membership_key};
+use crate::schema::rows::erasure::{
+    self, OPEN, PAGE, RECORD, ROUND_END, RoundEnd, ledger_key, ledger_range, load_erased,
+    load_state,
 };
-use crate::{
-    access::{Reader, Stored, Visible, masks, relations, visible},
-    conversation::{
-        channel::{Index, index_key, membership_key},
-        group::{self, Group, Member},
-        history,
-    },
-    rows::{
-        erasure::{
-            self, OPEN, PAGE, RECORD, ROUND_END, RoundEnd, ledger_key, ledger_range, load_erased,
-            load_state,
-        },
-        family,
-    },
-    shard::{
-        keys::{self, Conversation, OutboxState, Values as _},
-        number, settings,
-    },
-    store::{Range, ReadRows, Unreadable},
-};
+use crate::schema::rows::family;
+use crate::schema::rows::group::{self, Group, Member};
+use crate::schema::rows::keys::{self, Conversation, OutboxState, Values as _};
+use crate::schema::rows::settings::current;
+use crate::shard::conversation::history;
+use crate::shard::message_id;
 
 /// The most groups in one answer.
 const GROUPS: usize = 200;
@@ -38,7 +29,7 @@ const GROUPS: usize = 200;
 const MEMBERS_PER_READ: usize = 4_096;
 
 pub(crate) fn query(store: &impl ReadRows, query: Query) -> Result<Found, Unreadable> {
-    let shards = settings::current(store)?.map_or(0, |it| it.doubled_shards());
+    let shards = current(store)?.map_or(0, |it| it.doubled_shards());
     let mut found = Found {
         shards,
         ..Found::default()
@@ -54,7 +45,7 @@ pub(crate) fn query(store: &impl ReadRows, query: Query) -> Result<Found, Unread
             found.purged_ms = purged.collect::<Result<_, _>>()?;
         }
         Query::Shard => {
-            (found.state, found.highest_id) = (load_state(store)?, number::highest(store)?.0);
+            (found.state, found.highest_id) = (load_state(store)?, message_id::highest(store)?.0);
             let all = keys::outbox_states();
             for (key, row) in store.range(&all)? {
                 let outbox: OutboxState = keys::decode(&key, &row)?;

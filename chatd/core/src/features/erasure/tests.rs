@@ -21,28 +21,20 @@ use chat_proto::{
 use logstore_types::erase::RowSource;
 use prost::Message as _;
 
-use super::{
-    command::Erasure,
-    message::{Found, Query},
-    procedure::*,
-};
-use crate::{
-    command::{attach::Attach, compaction::Flush},
-    conversation::{
-        action::{Action, Verb},
-        group,
-    },
-    features::operations::command::Operation,
-    fixtures::world::{Person, World, person, refused, sent},
-    rows::erasure,
-    service::{Call, Reply},
-    shard::{
-        effects::{Answer, Effects},
-        keys,
-        redaction::redact,
-    },
-    store::{Key, ReadRows as _, Row, ShardStore as _, memory::MemoryStore},
-};
+use super::procedure::*;
+use crate::replication::store::memory::MemoryStore;
+use crate::replication::store::{Key, ReadRows as _, Row, ShardStore as _};
+use crate::rpc::service::erasure::{Found, Query};
+use crate::rpc::service::{Call, Reply};
+use crate::runtime::fixtures::world::{Person, World, person, refused, sent};
+use crate::schema::command::attach::Attach;
+use crate::schema::command::compaction::Flush;
+use crate::schema::command::erasure::Erasure;
+use crate::schema::command::operations::Operation;
+use crate::schema::rows::action::{Action, Verb};
+use crate::schema::rows::{erasure, group, keys};
+use crate::shard::effects::{Answer, Effects};
+use crate::shard::redaction::redact;
 
 struct Shards(RefCell<World>);
 
@@ -71,7 +63,9 @@ impl Cluster for Shards {
             match call {
                 Call::Erase(erase) => answer(world.apply(shard, erase, &Bytes::new()).answer),
                 Call::Read(query) => {
-                    let reply = crate::features::query(&world.stores[&shard], query, 0).unwrap();
+                    let reply =
+                        crate::runtime::dispatch::reads::query(&world.stores[&shard], query, 0)
+                            .unwrap();
                     answer(Some(Answer::Service(reply)))
                 }
                 other => panic!("{other:?}"),
@@ -300,9 +294,11 @@ fn a_delivery_in_flight_does_not_survive_an_erasure() {
 #[cfg(feature = "plant")]
 #[test]
 fn an_erasure_that_does_not_wait_for_the_outboxes_is_caught() {
-    crate::plant::plant(Some(crate::plant::Plant::DeliveryInFlightSurvivesErase));
+    crate::base::plant::plant(Some(
+        crate::base::plant::Plant::DeliveryInFlightSurvivesErase,
+    ));
     let survives = a_delivery_in_flight_survives();
-    crate::plant::plant(None);
+    crate::base::plant::plant(None);
     assert!(survives);
 }
 

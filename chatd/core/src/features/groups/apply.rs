@@ -7,12 +7,12 @@
 //! Known limit: the member counts per shard are stored in one row of at most 4 KiB, which limits a group to
 //! about 1,300 shards. An addition beyond that gets LIMIT_EXCEEDED.
 
-pub(crate) mod data;
+mod data;
 pub(crate) mod deletion;
 pub(crate) mod message;
 pub(crate) mod reconcile;
 pub(crate) mod roster;
-pub(crate) mod rules;
+mod rules;
 pub(crate) mod shards;
 
 use std::collections::BTreeMap;
@@ -26,30 +26,25 @@ use chat_proto::{
     limits::CREATED_GROUPS,
 };
 use prost::Message as _;
-use rules::Plan;
-use shards::{count, shards_of, store_shards};
 
-use super::command::{self, GroupChanged, GroupMessage, GroupOp};
-use crate::{
-    access::{Home, digests, hook},
-    command::{outbox::Effect, subscription::EventKind},
-    conversation::{
-        channel::{Index, MembersSeq, load_members_sent, members_sent_key},
-        channel_index, departures,
-        group::{self, Group, GroupHead, Member},
-    },
-    features::{groups::apply::rules::GroupRequest, mls, moderation},
-    rows::directory::{self, Data},
-    shard::{
-        changes::Changes,
-        dedup::Attempt,
-        effects::Answer,
-        keys::{Answered, Avatar, MAX_VALUE_BYTES, OpAnswer, Values as _},
-        number,
-        outbox::Outboxes,
-        view::{Stepped, View, client_id, refuse, user},
-    },
-};
+use self::rules::{GroupRequest, Plan};
+use self::shards::{count, shards_of, store_shards};
+use crate::access::{Home, digests, hook};
+use crate::features::{mls, moderation};
+use crate::schema::command::groups::{GroupChanged, GroupMessage, GroupOp, imported_id_of};
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::channel::{Index, MembersSeq, load_members_sent, members_sent_key};
+use crate::schema::rows::directory::{self, Data};
+use crate::schema::rows::group::{self, Group, GroupHead, Member};
+use crate::schema::rows::keys::{Answered, Avatar, MAX_VALUE_BYTES, OpAnswer, Values as _};
+use crate::schema::settings::subscription::EventKind;
+use crate::schema::view::{Stepped, View, client_id, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::{channel_index, departures};
+use crate::shard::dedup::Attempt;
+use crate::shard::effects::Answer;
+use crate::shard::message_id;
+use crate::shard::outbox::Outboxes;
 
 /// Encoded bytes of the members and the picture in one outbox entry, at most.
 const NAMED_BYTES: usize = 3072;
@@ -158,7 +153,7 @@ fn apply(
     let (shard, group, op) = (found.shard, found.group, found.op);
     let mut head: GroupHead = shard.load(&group::head_key(group))?.unwrap_or_default();
     let mut msg_id = MsgId(0);
-    let imported = command::imported_id_of(op, &head);
+    let imported = imported_id_of(op, &head);
     if op.imported_id != 0 && imported.is_none() && !plan.idle {
         let taken = "a group with this id was deleted, so the id takes no import: use another id";
         return refuse(Code::Conflict, taken);
@@ -272,8 +267,8 @@ pub(crate) fn next(
         );
     };
     let newest = MsgId(head.msg_id);
-    let conversation = number::Conversation::Group { newest, author };
-    let msg_id = number::next(shard, conversation, MsgId(after), changes)?;
+    let conversation = message_id::Conversation::Group { newest, author };
+    let msg_id = message_id::next(shard, conversation, MsgId(after), changes)?;
     (head.seq, head.msg_id) = (seq, msg_id.0);
     Ok(msg_id)
 }

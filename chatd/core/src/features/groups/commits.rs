@@ -9,18 +9,14 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use crate::{
-    cost,
-    features::{
-        groups::{self, command::GroupOp},
-        mls::{self, command::MlsOp, request::check_commit},
-    },
-    message::Identity,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-    },
-};
+use crate::features::mls::request::check_commit;
+use crate::features::{groups, mls};
+use crate::rpc::cost;
+use crate::rpc::session::Identity;
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::mls::MlsOp;
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
 
 /// Serves MLS_COMMIT or MLS_JOIN.
 pub(crate) fn serve(ex: &mut Exchange<'_>, frame: Body, salt: [u8; 16]) -> Served {

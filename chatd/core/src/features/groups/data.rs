@@ -6,11 +6,9 @@ use chat_proto::{
     limits::{AVATAR_URL_BYTES, GROUP_CUSTOM_BYTES},
 };
 
-use super::command::GroupData;
-use crate::{
-    features::groups::{command::GroupOp, request::group_digest},
-    session::check,
-};
+use super::request::group_digest;
+use crate::schema::command::groups::{GroupData, GroupOp};
+use crate::session::check;
 
 /// The operation with the data, if there is any. A creation with an id of the app is addressed to that id's group.
 pub(crate) fn with_data(mut op: GroupOp, mut data: GroupData) -> Result<GroupOp, Refusal> {

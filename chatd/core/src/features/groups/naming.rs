@@ -24,13 +24,11 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::command::GroupOp;
-use crate::{
-    access::{masks, relations},
-    conversation::group::{self, Member},
-    shard::keys::{self, Values},
-    store::{ShardStore, Unreadable},
-};
+use crate::access::{masks, relations};
+use crate::replication::store::{ShardStore, Unreadable};
+use crate::schema::command::groups::GroupOp;
+use crate::schema::rows::group::{self, Member};
+use crate::schema::rows::keys::{self, Values};
 
 /// An operation and its sealed body, as they are proposed.
 pub(crate) fn named(

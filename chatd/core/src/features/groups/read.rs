@@ -4,19 +4,13 @@ use bytes::Bytes;
 use chat_proto::{error::Code, frame, ids::InboxKey};
 use prost::Message as _;
 
-use crate::{
-    access::{GroupAccess, masks, relations},
-    conversation::group::{Member, load_head},
-    rows::{
-        directory::{self, Data},
-        erasure, family,
-    },
-    shard::{
-        keys::{self, Avatar, Values as _},
-        view::{Stepped, refuse},
-    },
-    store::{Key, ReadRows, Row, Unreadable},
-};
+use crate::access::{GroupAccess, masks, relations};
+use crate::replication::store::{Key, ReadRows, Row, Unreadable};
+use crate::schema::rows::directory::{self, Data};
+use crate::schema::rows::group::{Member, load_head};
+use crate::schema::rows::keys::{self, Avatar, Values as _};
+use crate::schema::rows::{erasure, family};
+use crate::schema::view::{Stepped, refuse};
 
 /// Answers GROUP_GET.
 pub(crate) fn state(

@@ -10,22 +10,17 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::command::{GroupData, GroupOp};
-use crate::{
-    command::sanction::{SanctionChange, check_reason},
-    conversation::permissions,
-    cost,
-    features::messages::request::{first_u64, len32, number},
-    message::Identity,
-    request::{GroupRead, Request, ToShard},
-    router,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        hook,
-        work::{Pending, Waiting},
-    },
-};
+use crate::features::messages::request::{first_u64, len32, number};
+use crate::replication::router;
+use crate::rpc::cost;
+use crate::rpc::request::{GroupRead, Request, ToShard};
+use crate::rpc::session::Identity;
+use crate::schema::command::groups::{GroupData, GroupOp};
+use crate::schema::command::sanction::{SanctionChange, check_reason};
+use crate::schema::rows::permissions;
+use crate::session::exchange::{Exchange, Served};
+use crate::session::work::{Pending, Waiting};
+use crate::session::{check, hook};
 
 /// The digest of an operation on a group: change (i32) · group (u64) · length (u32)
 /// and name · number of members (u32) and of each its id (u64) and role (i32) · for a new channel

@@ -7,14 +7,15 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::{command::GroupOp, naming, read};
-use crate::{
-    access::relations::is_member,
-    conversation::group::member_shards,
-    features::messages,
-    fixtures::world::{Person, World, group_state, member, message, person, refused, sent, text},
-    shard::effects::{Answer, Notice},
+use super::{naming, read};
+use crate::access::relations::is_member;
+use crate::runtime::fixtures::world::{
+    Person, World, group_state, member, message, person, refused, sent, text,
 };
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::messages::Send;
+use crate::schema::rows::group::member_shards;
+use crate::shard::effects::{Answer, Notice};
 
 /// Alice's group with Bob and Carol, all of it delivered.
 fn group() -> (World, GroupId, Person, Person, Person) {
@@ -632,7 +633,7 @@ fn an_owner_who_was_removed_is_none() {
 fn a_message_to_a_group_behind_one_that_failed_is_out_of_order() {
     let (mut world, group, alice, ..) = group();
     let [first, second] = [world.id(), world.id()];
-    let send = messages::command::Send {
+    let send = Send {
         previous: Bytes::copy_from_slice(&first.0),
         ..world.send_command(&alice, group.0, second)
     };

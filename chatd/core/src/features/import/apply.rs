@@ -10,29 +10,22 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::command::{ImportMark, ImportMessage};
-use crate::{
-    access::{Actor, Home, InGroup, Permit, SendTo, UseInbox, authorize, relations},
-    conversation::{
-        group::{self, GroupHead},
-        inbox, received,
-    },
-    features::{
-        groups::{self, command::GroupMessage},
-        messages::{self, command::SentCopy},
-        receipts,
-    },
-    rows::{erasure::load_erased, family},
-    service::Reply,
-    shard::{
-        changes::Changes,
-        effects::Answer,
-        keys::{self, Head, Values as _},
-        profile::create_inbox,
-        view::{Stepped, View, refuse, user},
-    },
-    store::{Key, Range},
-};
+use crate::access::{Actor, Home, InGroup, Permit, SendTo, UseInbox, authorize, relations};
+use crate::features::{groups, messages, receipts};
+use crate::replication::store::{Key, Range};
+use crate::rpc::service::Reply;
+use crate::schema::command::groups::GroupMessage;
+use crate::schema::command::import::{ImportMark, ImportMessage};
+use crate::schema::command::messages::SentCopy;
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::family;
+use crate::schema::rows::group::{self, GroupHead};
+use crate::schema::rows::keys::{self, Head, Values as _};
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::{inbox, received};
+use crate::shard::effects::Answer;
+use crate::shard::profile::create_inbox;
 
 /// Applies an ImportMessage command. The answer is a duplicate if nothing was stored.
 pub(crate) fn message(
@@ -42,7 +35,7 @@ pub(crate) fn message(
 ) -> Stepped<()> {
     let (to, msg_id) = (ConversationId(message.to), MsgId(message.msg_id));
     let sender = UserId::of(&message.app, &message.sender_name);
-    shard.owns(crate::message::home_of(to))?;
+    shard.owns(crate::replication::router::home_of(to))?;
     if !msg_id.is_imported() {
         return refuse(
             Code::InvalidArgument,

@@ -10,15 +10,13 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::command::{ImportMessage, ORDINALS};
-use crate::{
-    conversation::imported::message_id,
-    message::Origin,
-    placement::map::ShardMap,
-    request::{Request, ToShard},
-    router,
-    session::check,
-};
+use crate::replication::placement::map::ShardMap;
+use crate::replication::router;
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::session::Origin;
+use crate::schema::command::import::{ImportMessage, ORDINALS};
+use crate::schema::rows::imported::message_id;
+use crate::session::check;
 
 /// 1 January 1980. An earlier time is most likely a number of seconds.
 const EARLIEST_MS: u64 = 315_532_800_000;

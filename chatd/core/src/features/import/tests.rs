@@ -6,33 +6,23 @@ use chat_proto::{
     ids::{ConversationId, GroupId, MSG_ID_EPOCH_MS, MsgId, UserId},
 };
 
-use super::{
-    command::{ImportMark, ImportMessage},
-    request::{Importer, Stamp, backdated},
-};
-use crate::{
-    features::{
-        accounts::command::{Account, AccountChange},
-        acting::Actor,
-        erasure::command::{Erase, EraseStep, Erasure},
-        groups::command::{GroupData, GroupOp},
-        mls::command::MlsOp,
-        queues::command::{Endpoint, WebhookChange},
-    },
-    fixtures::{
-        simulated::{
-            Node,
-            team::Team,
-            users::{Op, described},
-        },
-        world::{World, message, person, refused},
-    },
-    level::Level,
-    message::ToSession,
-    placement::map::SYSTEM,
-    rows::erasure::Reopen,
-    service::{Call, Query, Reply},
-};
+use super::request::{Importer, Stamp, backdated};
+use crate::base::level::Level;
+use crate::replication::placement::map::SYSTEM;
+use crate::rpc::service::{Call, Query, Reply};
+use crate::rpc::session::ToSession;
+use crate::runtime::dispatch::acting::Actor;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::{Op, described};
+use crate::runtime::fixtures::world::{World, message, person, refused};
+use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::command::erasure::{Erase, EraseStep, Erasure};
+use crate::schema::command::groups::{GroupData, GroupOp};
+use crate::schema::command::import::{ImportMark, ImportMessage};
+use crate::schema::command::mls::MlsOp;
+use crate::schema::command::queues::{Endpoint, WebhookChange};
+use crate::schema::rows::erasure::Reopen;
 
 const IN_2019: u64 = 1_560_000_000_000;
 const IN_2025: u64 = 1_750_000_000_000;
@@ -201,7 +191,7 @@ fn direct_messages_sort_before_live_ones_take_operations_and_are_stored_once() {
             Err(Code::InvalidArgument)
         );
     }
-    let ann = crate::fixtures::simulated::users::User::attach(node, "ann", 1);
+    let ann = crate::runtime::fixtures::simulated::users::User::attach(node, "ann", 1);
     let history = ann.history(node, bob.id);
     assert_eq!(
         history.iter().map(described).collect::<Vec<_>>(),

@@ -6,23 +6,17 @@
 use chat_proto::{error::Code, ids::UserId};
 use prost::Message;
 
-use super::{
-    command::{
-        FileReport, MediaChange, MediaFile, MediaReservation, MediaState, MediaStep, find_address,
-    },
-    message::{MediaRows, MediaUsage},
-    rows::{Removal, file_key, removal_key, usage_key},
+use super::rows::{Removal, file_key, removal_key, usage_key};
+use crate::access::{Actor, UseInbox, UseRight, authorize};
+use crate::rpc::service::Reply;
+use crate::rpc::service::media::{MediaRows, MediaUsage};
+use crate::schema::command::media::{
+    FileReport, MediaChange, MediaFile, MediaReservation, MediaState, MediaStep, find_address,
 };
-use crate::{
-    access::{Actor, UseInbox, UseRight, authorize},
-    rows::policy::Right,
-    service::Reply,
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        view::{Stepped, View, refuse, user},
-    },
-};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::policy::Right;
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::changes::Changes;
 
 /// Applies a change, and answers with the file as it is afterwards.
 pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Changes) -> Stepped<()> {

@@ -3,18 +3,14 @@
 use chat_proto::{ids::UserId, media::Address};
 use prost::Message;
 
-use super::{
-    command::{MediaFile, MediaState},
-    message::{MediaQuery, MediaRows, PAGE_FILES},
-    rows::{Removal, file_key, usage_key},
-};
-use crate::{
-    access::relations,
-    plant::is_planted,
-    rows::family::{FILE, MEDIA_REMOVAL},
-    shard::keys::{self, Values as _},
-    store::{Key, ReadRows, Unreadable},
-};
+use super::rows::{Removal, file_key, usage_key};
+use crate::access::relations;
+use crate::base::plant::is_planted;
+use crate::replication::store::{Key, ReadRows, Unreadable};
+use crate::rpc::service::media::{MediaQuery, MediaRows, PAGE_FILES};
+use crate::schema::command::media::{MediaFile, MediaState};
+use crate::schema::rows::family::{FILE, MEDIA_REMOVAL};
+use crate::schema::rows::keys::{self, Values as _};
 
 fn page<M: Message + Default>(
     store: &impl ReadRows,

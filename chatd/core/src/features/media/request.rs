@@ -8,16 +8,12 @@ use chat_proto::{
     media::NAME_BYTES,
 };
 
-use crate::{
-    cost,
-    level::Feature,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        interface::Output,
-        work::{Pending, Waiting},
-    },
-};
+use crate::base::level::Feature;
+use crate::rpc::cost;
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
+use crate::session::interface::Output;
+use crate::session::work::{Pending, Waiting};
 
 /// The cost of a request in plain SENDs. It covers a read, a commit and calls to the store.
 const SENDS: u32 = 4;

@@ -3,12 +3,10 @@
 use chat_proto::ids::UserId;
 use prost::Message;
 
-use super::command::MediaFile;
-use crate::{
-    rows::family::{FILE, MEDIA_REMOVAL, MEDIA_USAGE},
-    shard::keys,
-    store::Key,
-};
+use crate::replication::store::Key;
+use crate::schema::command::media::MediaFile;
+use crate::schema::rows::family::{FILE, MEDIA_REMOVAL, MEDIA_USAGE};
+use crate::schema::rows::keys;
 
 /// The value of a removal row, which names its file.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

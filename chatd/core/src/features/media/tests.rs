@@ -3,17 +3,15 @@
 use bytes::Bytes;
 use chat_proto::{error::Code, ids::ShardId};
 
-use super::{
-    command::{MediaChange, MediaReservation, MediaState, MediaStep, find_address},
-    message::{MAX_UPLOADS, MediaQuery, MediaRows},
-    read::query,
+use super::read::query;
+use crate::rpc::service::Reply;
+use crate::rpc::service::media::{MAX_UPLOADS, MediaQuery, MediaRows};
+use crate::runtime::fixtures::world::{World, one_per_shard, person};
+use crate::schema::command::media::{
+    MediaChange, MediaReservation, MediaState, MediaStep, find_address,
 };
-use crate::{
-    fixtures::world::{World, one_per_shard, person},
-    rows::family::MEDIA_REMOVAL,
-    service::Reply,
-    shard::effects::Answer,
-};
+use crate::schema::rows::family::MEDIA_REMOVAL;
+use crate::shard::effects::Answer;
 
 const QUOTA_BYTES: u64 = 1_000;
 

@@ -3,18 +3,12 @@
 use chat_proto::ids::UserId;
 
 use super::rows::{self, Mention};
-use crate::{
-    access::relations,
-    conversation::{
-        fact::{Change, Fact, Outcome},
-        log::Log,
-    },
-    shard::{
-        changes::Changes,
-        keys::{self, Head},
-        view::{Stepped, View},
-    },
-};
+use crate::access::relations;
+use crate::schema::rows::keys::{self, Head};
+use crate::schema::rows::log::Log;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::fact::{Change, Fact, Outcome};
 
 /// Writes a row for each mentioned user who reads the message or the edit from the fact's log.
 pub(crate) fn index_mentions(

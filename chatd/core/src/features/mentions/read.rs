@@ -6,17 +6,13 @@ use chat_proto::{
 };
 
 use super::rows::{self, Mention};
-use crate::{
-    access::masks,
-    conversation::{
-        channel::{Index, index_key},
-        log::{Log, Target},
-        overlay::Overlay,
-    },
-    rows::{erasure, family},
-    shard::keys::{self, Values as _},
-    store::{Direction, Range, ReadRows, Unreadable},
-};
+use crate::access::masks;
+use crate::replication::store::{Direction, Range, ReadRows, Unreadable};
+use crate::schema::rows::channel::{Index, index_key};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::rows::{erasure, family};
 
 /// The most rows that one count reads, including those of deleted and edited messages.
 const MAX_ROWS: usize = 20 * MENTIONS_COUNTED;

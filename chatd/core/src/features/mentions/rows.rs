@@ -3,11 +3,9 @@
 use chat_proto::ids::UserId;
 use prost::Message;
 
-use crate::{
-    conversation::log::{Log, Target},
-    rows::family,
-    store::Key,
-};
+use crate::replication::store::Key;
+use crate::schema::rows::family;
+use crate::schema::rows::log::{Log, Target};
 
 /// The mention of a user in a message.
 pub(super) fn key(message: &Target, user: UserId) -> Key {

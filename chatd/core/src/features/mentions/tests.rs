@@ -5,14 +5,10 @@ use chat_proto::{
     ids::{ConversationId, UserId},
 };
 
-use crate::{
-    access::notification::passes_mute,
-    fixtures::simulated::{
-        Node,
-        team::Team,
-        users::{Op, User},
-    },
-};
+use crate::access::notification::passes_mute;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::{Op, User};
 
 fn count(node: &mut Node, who: User, conversation: u64) -> u32 {
     let mut all = who.conversations(node).into_iter();

@@ -9,30 +9,26 @@ use chat_proto::{
     ids::{ClientId, ConversationId, MsgId, UserId},
 };
 
-use super::command::{Send, SentCopy};
-use crate::{
-    access::{Actor, DirectSend, SendTo, authorize, hook, no_such_user, relations},
-    command::{outbox::Effect, rules::Rules, subscription::EventKind},
-    conversation::{
-        fact::{Change, Fact, Outcome},
-        inbox::{append_event, pair_key, take_seq},
-        log::{Log, Target},
-        overlay::Overlay,
-    },
-    rows::family,
-    shard::{
-        changes::Changes,
-        dedup::{self, Attempt},
-        effects::{Answer, Notice},
-        erased_names,
-        keys::{self, Answered, Head, Values as _, values::Named},
-        number,
-        outbox::Outboxes,
-        profile::{create_inbox, open_inbox},
-        view::{Stepped, View, client_id, refuse, user},
-    },
-    store::BodyRef,
-};
+use crate::access::{Actor, DirectSend, SendTo, authorize, hook, no_such_user, relations};
+use crate::base::rules::Rules;
+use crate::replication::store::BodyRef;
+use crate::schema::command::messages::{Send, SentCopy};
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::family;
+use crate::schema::rows::keys::values::Named;
+use crate::schema::rows::keys::{self, Answered, Head, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::settings::subscription::EventKind;
+use crate::schema::view::{Stepped, View, client_id, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::inbox::{append_event, pair_key, take_seq};
+use crate::shard::dedup::{self, Attempt};
+use crate::shard::effects::{Answer, Notice};
+use crate::shard::fact::{Change, Fact, Outcome};
+use crate::shard::outbox::Outboxes;
+use crate::shard::profile::{create_inbox, open_inbox};
+use crate::shard::{erased_names, message_id};
 
 /// Who sends, under which id; to a person or to a group.
 pub(crate) fn parse_sender(shard: &View<'_>, send: &Send) -> Stepped<(UserId, ClientId)> {
@@ -93,13 +89,13 @@ pub(crate) fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Step
         return refuse(Code::OutOfRange, full);
     };
     attempt.in_turn(shard)?;
-    let conversation = number::Conversation::Direct {
+    let conversation = message_id::Conversation::Direct {
         receiver,
         sender,
         head,
         after_is_vouched: send.after_is_vouched,
     };
-    let msg_id = number::next(shard, conversation, MsgId(send.after), changes)?;
+    let msg_id = message_id::next(shard, conversation, MsgId(send.after), changes)?;
     let notes = sender == receiver;
     if found.is_opened {
         keep_open(send, msg_id, changes);

@@ -11,25 +11,18 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use crate::{
-    access::{Reader, Stored, Visible, masks, visible},
-    conversation::{
-        group,
-        heads::read_heads,
-        history::{read_head, read_history},
-        log::{Log, Target},
-        marks::{self, Mark},
-        page::{HistoryFrom, cursor_at},
-    },
-    features::mentions,
-    rows::family,
-    shard::{
-        compaction,
-        keys::{self, Conversation, Head, Values as _, values::Named},
-        view::{Stepped, refuse},
-    },
-    store::{Direction, GroupHead, Key, Range, ReadRows, Row, Unreadable},
-};
+use crate::access::{Reader, Stored, Visible, masks, visible};
+use crate::features::mentions;
+use crate::replication::store::{Direction, GroupHead, Key, Range, ReadRows, Row, Unreadable};
+use crate::rpc::page::{HistoryFrom, cursor_at};
+use crate::schema::rows::keys::values::Named;
+use crate::schema::rows::keys::{self, Conversation, Head, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::marks::{self, Mark};
+use crate::schema::rows::{family, group, progress};
+use crate::schema::view::{Stepped, refuse};
+use crate::shard::conversation::heads::read_heads;
+use crate::shard::conversation::history::{read_head, read_history};
 
 /// The most groups that one page checks for expired events.
 const GROUPS_PER_PAGE: usize = 1_024;
@@ -61,7 +54,7 @@ pub(crate) fn conversations(
     let head = read_head(store, inbox)?;
     let mut heads = read_heads(store, inbox, only, before, limit + 1)?;
     let mut unscanned_below = None;
-    if only.is_empty() && heads.len() <= limit && compaction::progress(store)?.expired_through > 0 {
+    if only.is_empty() && heads.len() <= limit && progress::progress(store)?.expired_through > 0 {
         let below = before.and_then(|(order, group)| (order == 0).then_some(group));
         unscanned_below = add_expired_groups(store, inbox, below, &mut heads)?;
     }

@@ -11,23 +11,18 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::command;
-use crate::{
-    conversation::page::HistoryFrom,
-    cost,
-    level::Feature,
-    message::{Identity, Origin},
-    request::{Read, Request, ToShard},
-    router,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        hook,
-        order::Lanes,
-        vouching::Vouching,
-        work::{Pending, Waiting},
-    },
-};
+use crate::base::level::Feature;
+use crate::replication::router;
+use crate::rpc::cost;
+use crate::rpc::page::HistoryFrom;
+use crate::rpc::request::{Read, Request, ToShard};
+use crate::rpc::session::{Identity, Origin};
+use crate::schema::command::messages::Send;
+use crate::session::exchange::{Exchange, Served};
+use crate::session::order::Lanes;
+use crate::session::vouching::Vouching;
+use crate::session::work::{Pending, Waiting};
+use crate::session::{check, hook};
 
 /// A SEND whose fields are valid. Its digest has not been computed yet.
 pub(crate) struct CheckedSend {
@@ -176,7 +171,7 @@ pub(crate) fn build_send(
         .map_or(0, prost::Message::encoded_len);
     let content = &encoded[1 + prost::length_delimiter_len(content_bytes)..][..content_bytes];
     let digest = digest_of(content, &send, to);
-    let command = command::Send {
+    let command = Send {
         app: identity.app.clone(),
         sender: identity.user.0,
         sender_name: identity.name.clone(),
@@ -192,7 +187,7 @@ pub(crate) fn build_send(
         after_is_vouched,
         epoch,
         is_in_thread: send.thread != 0,
-        ..command::Send::default()
+        ..Send::default()
     };
     let body = match exceeded_limit {
         None => seal(body::SCHEME_MESSAGE, salt, &encoded),

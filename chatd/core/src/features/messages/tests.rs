@@ -6,25 +6,21 @@ use chat_proto::{
     ids::{ClientId, MSG_ID_EPOCH_MS, MSG_ID_MAX_COUNTER, MsgId, ShardId},
 };
 
-use super::command::Send;
-use crate::{
-    command::{compaction::LowWaterMark, rules::Rules, settings::Settings},
-    conversation::{
-        history::{self, has_written, last_incoming, read_events},
-        inbox::pair_key,
-        page::HistoryFrom,
-    },
-    fixtures::world::{
-        self, Person, START_MS, World, conversation, id_of, person, refused, sent, text,
-    },
-    rows::family,
-    shard::{
-        changes::Changes,
-        effects::{Answer, Notice},
-        keys::{self, Head},
-    },
-    store::ReadRows,
+use crate::base::rules::Rules;
+use crate::replication::store::ReadRows;
+use crate::rpc::page::HistoryFrom;
+use crate::runtime::fixtures::world::{
+    self, Person, START_MS, World, conversation, id_of, person, refused, sent, text,
 };
+use crate::schema::command::compaction::LowWaterMark;
+use crate::schema::command::messages::Send;
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Head};
+use crate::schema::settings::Settings;
+use crate::shard::changes::Changes;
+use crate::shard::conversation::history::{self, has_written, last_incoming, read_events};
+use crate::shard::conversation::inbox::pair_key;
+use crate::shard::effects::{Answer, Notice};
 
 fn two() -> (World, Person, Person) {
     (World::new(4), person("alice"), person("bob"))

@@ -8,14 +8,11 @@ use chat_proto::{
 };
 
 use super::rows::{MemberDevices, all_rows};
-use crate::{
-    access::{GroupAccess, encryption::NOT_ENCRYPTED},
-    shard::{
-        keys,
-        view::{Stepped, refuse},
-    },
-    store::ReadRows,
-};
+use crate::access::GroupAccess;
+use crate::access::encryption::NOT_ENCRYPTED;
+use crate::replication::store::ReadRows;
+use crate::schema::rows::keys;
+use crate::schema::view::{Stepped, refuse};
 
 /// Answers MLS_DEVICES for a member of the group.
 pub(crate) fn devices(

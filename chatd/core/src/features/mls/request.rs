@@ -8,15 +8,11 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::command::{ClaimKeyPackages, PutKeyPackages};
-use crate::{
-    message::Identity,
-    request::GroupRead,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-    },
-};
+use crate::rpc::request::GroupRead;
+use crate::rpc::session::Identity;
+use crate::schema::command::mls::{ClaimKeyPackages, PutKeyPackages};
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
 
 /// The longest signature key. Those of the cipher suites of RFC 9420 have up to 133 bytes.
 const SIGNATURE_KEY_BYTES: usize = 256;

@@ -7,15 +7,13 @@ use chat_proto::{
 };
 use prost::Message;
 
-use super::command::ListedDevice;
-use crate::{
-    rows::family::{ENCRYPTED_GROUP, ENCRYPTING_DEVICES, KEY_PACKAGE, MEMBER_DEVICES},
-    shard::{
-        keys::{self, Values as _},
-        view::{Stepped, View},
-    },
-    store::{Key, Range},
+use crate::replication::store::{Key, Range};
+use crate::schema::command::mls::ListedDevice;
+use crate::schema::rows::family::{
+    ENCRYPTED_GROUP, ENCRYPTING_DEVICES, KEY_PACKAGE, MEMBER_DEVICES,
 };
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::view::{Stepped, View};
 
 /// The list of a user's devices with key packages.
 #[must_use]

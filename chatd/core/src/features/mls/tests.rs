@@ -10,18 +10,14 @@ use chat_proto::{
     limits::KEY_PACKAGES,
 };
 
-use super::command::{ClaimKeyPackages, MlsOp, PutKeyPackages};
-use crate::{
-    features::{
-        accounts::command::{Account, AccountChange, RevokeDevice},
-        groups::command::GroupOp,
-        messages::command::Send,
-        queues::command::PushChange,
-    },
-    fixtures::world::{Person, World, group_state, member, person, refused, sent},
-    rows::family,
-    shard::effects::{Answer, Effects},
-};
+use crate::runtime::fixtures::world::{Person, World, group_state, member, person, refused, sent};
+use crate::schema::command::accounts::{Account, AccountChange, RevokeDevice};
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::messages::Send;
+use crate::schema::command::mls::{ClaimKeyPackages, MlsOp, PutKeyPackages};
+use crate::schema::command::queues::PushChange;
+use crate::schema::rows::family;
+use crate::shard::effects::{Answer, Effects};
 
 fn leaf(who: &Person, device: u64) -> MlsDevice {
     MlsDevice {
@@ -355,7 +351,7 @@ fn a_blocked_user_neither_writes_to_the_blocker_nor_claims_all_key_packages() {
         ann,
         bob,
     } = Pair::new();
-    let block = crate::features::blocks::command::Block {
+    let block = crate::schema::command::blocks::Block {
         user: ann.user().0,
         other: bob.user().0,
         other_name: String::new(),

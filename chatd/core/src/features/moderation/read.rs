@@ -12,32 +12,22 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::message::{Reports, ShownReport};
-use crate::{
-    access::{GroupAccess, Reader, Stored, masks, relations, sanctions, visible},
-    command::{
-        report::{Report, Seen},
-        subscription::Subscription,
-    },
-    conversation::{
-        group::{self, Group, load_join_id},
-        history, locate,
-        page::HistoryFrom,
-    },
-    features::media::command::find_address,
-    level::Feature,
-    message::Part,
-    rows::{
-        family,
-        level::has_feature,
-        moderation::{GroupSanction, ReportId, Reported, report_key},
-    },
-    shard::{
-        keys::{self, Values as _},
-        view::{Stepped, refuse},
-    },
-    store::{Key, Range, ReadRows, Unreadable},
-};
+use crate::access::{GroupAccess, Reader, Stored, masks, relations, sanctions, visible};
+use crate::base::level::Feature;
+use crate::replication::store::{Key, Range, ReadRows, Unreadable};
+use crate::rpc::page::HistoryFrom;
+use crate::rpc::parts::Part;
+use crate::rpc::service::moderation::{Reports, ShownReport};
+use crate::schema::command::media::find_address;
+use crate::schema::command::report::{Report, Seen};
+use crate::schema::rows::family;
+use crate::schema::rows::group::{self, Group, load_join_id};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::moderation::{GroupSanction, ReportId, Reported, report_key};
+use crate::schema::rows::settings::has_feature;
+use crate::schema::settings::subscription::Subscription;
+use crate::schema::view::{Stepped, refuse};
+use crate::shard::conversation::{history, locate};
 
 /// The most bans and mutes in a page, which keeps it within the size of a frame in any encoding.
 const SANCTIONS_PER_PAGE: usize = 100;

@@ -9,17 +9,14 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use crate::{
-    command::{report::Report, sanction::check_reason},
-    cost,
-    level::Feature,
-    request::{GroupRead, Read, Request, ToShard},
-    rows::moderation::ReportId,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-    },
-};
+use crate::base::level::Feature;
+use crate::rpc::cost;
+use crate::rpc::request::{GroupRead, Read, Request, ToShard};
+use crate::schema::command::report::Report;
+use crate::schema::command::sanction::check_reason;
+use crate::schema::rows::moderation::ReportId;
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
 
 /// Serves REPORT.
 pub(crate) fn report(ex: &mut Exchange<'_>, frame: frame::Report) -> Served {

@@ -11,32 +11,27 @@ use chat_proto::{
     ids::{SessionId, UserId},
 };
 
-use super::{command::Resolve, message::ShownReport};
-use crate::{
-    command::{
-        sanction::SanctionChange,
-        subscription::{EventKind, Subscription},
-    },
-    features::{
-        accounts::command::{Account, AccountChange},
-        acting::Actor,
-        directory,
-        erasure::command::{Erase, EraseStep, Erasure},
-        queues::command::{Endpoint, WebhookChange},
-    },
-    fixtures::simulated::{
-        Node,
-        team::Team,
-        users::{Op, User, send_to},
-    },
-    level::Level,
-    message::{ToSession, verdict::Verdict},
-    placement::map::SYSTEM,
-    request::{Request, ToShard},
-    rows::{directory::List, moderation::ReportId},
-    service::{Call, Query, Reply},
-    session::Input,
-};
+use crate::base::level::Level;
+use crate::features::directory;
+use crate::replication::placement::map::SYSTEM;
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::service::moderation::ShownReport;
+use crate::rpc::service::{Call, Query, Reply};
+use crate::rpc::session::ToSession;
+use crate::rpc::verdict::Verdict;
+use crate::runtime::dispatch::acting::Actor;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::{Op, User, send_to};
+use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::command::erasure::{Erase, EraseStep, Erasure};
+use crate::schema::command::moderation::Resolve;
+use crate::schema::command::queues::{Endpoint, WebhookChange};
+use crate::schema::command::sanction::SanctionChange;
+use crate::schema::rows::directory::List;
+use crate::schema::rows::moderation::ReportId;
+use crate::schema::settings::subscription::{EventKind, Subscription};
+use crate::session::Input;
 
 fn terms(ban: bool, duration_seconds: u32) -> SanctionChange {
     SanctionChange {

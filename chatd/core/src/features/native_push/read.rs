@@ -2,17 +2,15 @@
 
 use chat_proto::ids::{ConversationId, MsgId, UserId};
 
-use crate::{
-    access::notification,
-    conversation::{
-        log::{Log, Target},
-        marks::{Mark, mark_key},
-    },
-    features::{mentions, messages::conversations::unread_of},
-    rows::{account::is_muted, family},
-    shard::keys::Values as _,
-    store::{ReadRows, Unreadable},
-};
+use crate::access::notification;
+use crate::features::mentions;
+use crate::features::messages::conversations::unread_of;
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::schema::rows::account::is_muted;
+use crate::schema::rows::family;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::marks::{Mark, mark_key};
 
 /// The newest conversations whose unread messages a badge counts.
 const BADGE_CONVERSATIONS: usize = 100;

@@ -5,16 +5,13 @@ use chat_proto::{
     ids::UserId,
 };
 
-use crate::{
-    access::notification::find_app,
-    command::settings::Settings,
-    fixtures::{
-        simulated::{team::Team, users::Op},
-        world::{World, person},
-    },
-    rows::queue::PushTarget,
-    service::{Call, Query, Reply},
-};
+use crate::access::notification::find_app;
+use crate::rpc::service::{Call, Query, Reply};
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::Op;
+use crate::runtime::fixtures::world::{World, person};
+use crate::schema::rows::queue::PushTarget;
+use crate::schema::settings::Settings;
 
 #[test]
 fn a_badge_counts_unread_messages_unless_they_are_muted_or_deleted() {

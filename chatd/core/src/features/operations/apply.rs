@@ -5,11 +5,11 @@
 //! them behind the message itself. No copy of an operation can therefore overtake its target. Only a
 //! deletion for oneself, and the pin of a direct message that the peer has lost, are committed in the actor's inbox.
 
-pub(crate) mod copies;
-pub(crate) mod direct;
-pub(crate) mod home;
+mod copies;
+mod direct;
+mod home;
 mod overlay;
-pub(crate) mod own;
+mod own;
 
 use chat_proto::{
     error::Code,
@@ -17,25 +17,18 @@ use chat_proto::{
     ids::{ConversationId, InboxKey, MsgId, UserId},
 };
 
-use super::command::Operation;
-use crate::{
-    access::{Actor, Home, UseInbox, authorize, hook, masks, no_such_message, relations},
-    conversation::{
-        action::Verb,
-        channel::{Membership, membership_key},
-        group::{GroupHead, head_key},
-    },
-    rows::family,
-    shard::{
-        changes::Changes,
-        compaction,
-        dedup::Attempt,
-        effects::Answer,
-        keys::{self, Answered, Head, Values as _},
-        number, purge,
-        view::{Stepped, View, client_id, refuse, user},
-    },
-};
+use crate::access::{Actor, Home, UseInbox, authorize, hook, masks, no_such_message, relations};
+use crate::schema::command::operations::Operation;
+use crate::schema::rows::action::Verb;
+use crate::schema::rows::channel::{Membership, membership_key};
+use crate::schema::rows::group::{GroupHead, head_key};
+use crate::schema::rows::keys::{self, Answered, Head, Values as _};
+use crate::schema::rows::{family, progress};
+use crate::schema::view::{Stepped, View, client_id, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::dedup::Attempt;
+use crate::shard::effects::Answer;
+use crate::shard::{message_id, purge};
 
 pub(crate) use copies::{to_author, to_members};
 
@@ -162,9 +155,9 @@ fn assign_id(shard: &View<'_>, op: &Operation, changes: &mut Changes) -> Stepped
                 .max(masks::of(shard).deleted_through(group.into())?),
         );
     }
-    let msg_id = number::next(
+    let msg_id = message_id::next(
         shard,
-        number::Conversation::Group {
+        message_id::Conversation::Group {
             newest,
             author: Some(UserId(op.action.actor)),
         },
@@ -197,6 +190,6 @@ fn may_have_expired(
 ) -> Stepped<bool> {
     Ok(op.action.verb() == Verb::Delete
         && shard.context.rules.has_privacy()
-        && compaction::progress(shard)?.expired_through > 0
+        && progress::progress(shard)?.expired_through > 0
         && !older()?)
 }

@@ -5,22 +5,17 @@ use chat_proto::{
     ids::{GroupId, MsgId, UserId},
 };
 
-use crate::{
-    access::{
-        masks, no_such_message,
-        reactions::{are_deleted, are_erased},
-    },
-    conversation::{
-        channel::membership_key, log::Target, overlay::Reactions, page::cursor_at,
-        transcript::Transcript,
-    },
-    message::{Part, parts::ReactionQuery},
-    shard::{
-        keys::{self, Values as _},
-        view::Stepped,
-    },
-    store::{ReadRows, Unreadable},
-};
+use crate::access::reactions::{are_deleted, are_erased};
+use crate::access::{masks, no_such_message};
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::page::cursor_at;
+use crate::rpc::parts::{Part, ReactionQuery};
+use crate::schema::rows::channel::membership_key;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::log::Target;
+use crate::schema::rows::overlay::Reactions;
+use crate::schema::view::Stepped;
+use crate::shard::conversation::transcript::Transcript;
 
 /// The users in one page. Each has at most 4 KiB of reactions.
 const PAGE_USERS: usize = 64;

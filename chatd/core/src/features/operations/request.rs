@@ -5,32 +5,23 @@ use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{self, Body, operation::Kind},
-    ids::{ClientId, ConversationId, ShardId, UserId},
+    ids::{ClientId, ConversationId},
     limits::{EMOJI_BYTES, Limits},
 };
 use prost::Message as _;
 
-use crate::{
-    conversation::action::{Action, Verb},
-    features::{
-        messages::{self, request::seal},
-        operations::{
-            command::Operation,
-            direction::{is_undecided, may_be_received, was_shared},
-        },
-    },
-    level::Feature,
-    message::{Identity, parts::ReactionQuery},
-    placement::map::ShardMap,
-    request::{Read, Request, ToShard},
-    router::{of_conversation, of_user},
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        hook,
-        work::Waiting,
-    },
-};
+use crate::base::level::Feature;
+use crate::features::messages;
+use crate::features::messages::request::seal;
+use crate::rpc::parts::ReactionQuery;
+use crate::rpc::request::operation::route;
+use crate::rpc::request::{Read, Request, ToShard};
+use crate::rpc::session::Identity;
+use crate::schema::command::operations::Operation;
+use crate::schema::rows::action::{Action, Verb};
+use crate::session::exchange::{Exchange, Served};
+use crate::session::work::Waiting;
+use crate::session::{check, hook};
 
 /// Serves an operation. A refusal names the operation, so this function writes it.
 pub(crate) fn serve(ex: &mut Exchange<'_>, frame: Body) {
@@ -210,17 +201,6 @@ fn check_emoji(emoji: &str) -> Result<&str, Refusal> {
     Ok(emoji)
 }
 
-/// Where an operation is committed. A message's id names the shard that committed the message, which
-/// in a direct conversation is that of its receiver, whichever of the two users that was. An imported id
-/// names the direction instead.
-pub(crate) fn route(map: &ShardMap, op: &Operation) -> ShardId {
-    if op.is_own() || op.is_received || may_be_received(map, op) && !was_shared(map, op) {
-        of_user(map, UserId(op.action.actor))
-    } else {
-        of_conversation(map, ConversationId(op.conversation))
-    }
-}
-
 /// Whether a reaction is more than one character, one emoji, or a short name such as `:+1:` or `like`. Only sessions
 /// decide this, because replicas may know different emoji.
 pub(crate) fn is_text(reaction: &str) -> bool {
@@ -233,29 +213,4 @@ pub(crate) fn is_text(reaction: &str) -> bool {
         && reaction.bytes().filter(u8::is_ascii_digit).count() <= NAME_DIGITS;
     let symbol = reaction.trim_end_matches('\u{fe0f}');
     !is_name && symbol.chars().count() > 1 && emojis::get(reaction).is_none()
-}
-
-/// The request that follows NOT_FOUND in a direct conversation. After a doubling, the actor's shard may have committed
-/// the message. If not, a deletion returns to the peer's shard, where the message may have expired. A pin is at last
-/// kept in the actor's inbox, because the committing inbox may have lost the message to retention or to an erasure.
-pub(crate) fn build_fallback(map: &ShardMap, first: &Request) -> Option<ToShard> {
-    let Request::Operation { origin, op, body } = first else {
-        return None;
-    };
-    ConversationId(op.conversation)
-        .user()
-        .filter(|_| !op.is_own())?;
-    let is_received = is_undecided(map, op);
-    let is_expired = op.is_received && op.action.verb() == Verb::Delete;
-    let is_local = !is_received && op.action.verb().is_about_pins();
-    if !(is_received || is_expired || is_local) {
-        return None;
-    }
-    let (origin, mut op, body) = (*origin, op.clone(), body.clone());
-    (op.is_received, op.is_expired, op.is_local) = (is_received, is_expired, is_local);
-    Some(ToShard {
-        shard: route(map, &op),
-        epoch: map.epoch,
-        request: Request::Operation { origin, op, body },
-    })
 }

@@ -6,14 +6,10 @@ use chat_proto::{
     limits::{CONTENT_BYTES, EMOJI_BYTES, REACTIONS},
 };
 
-use crate::{
-    fixtures::simulated::{
-        Node,
-        requests::{group_of, seen},
-        users::{Op, User, described},
-    },
-    level::NodeLevel,
-};
+use crate::base::level::NodeLevel;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::{group_of, seen};
+use crate::runtime::fixtures::simulated::users::{Op, User, described};
 
 const DELETED: &str = "(no text) (deleted)";
 

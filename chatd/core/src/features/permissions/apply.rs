@@ -6,21 +6,20 @@ use chat_proto::{
     ids::UserId,
 };
 
-use super::command::{PolicyChange, home_of};
-use crate::{
-    access::GroupAccess,
-    command::outbox::Effect,
-    conversation::{group::Group, permissions},
-    rows::policy::{self, LastPost, Policy, Right, last_post_key, policy_key, restricted_bit},
-    service::Reply,
-    shard::{
-        changes::Changes,
-        effects::Notice,
-        keys::{self, Values as _},
-        outbox::Outboxes,
-        view::{Stepped, View, refuse},
-    },
+use crate::access::GroupAccess;
+use crate::rpc::service::Reply;
+use crate::schema::command::outbox::Effect;
+use crate::schema::command::permissions::{PolicyChange, home_of};
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::permissions;
+use crate::schema::rows::policy::{
+    self, LastPost, Policy, Right, last_post_key, policy_key, restricted_bit,
 };
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::effects::Notice;
+use crate::shard::outbox::Outboxes;
 
 /// Applies a PolicyChange command, and sends the result to all other shards.
 pub(crate) fn change(

@@ -9,17 +9,13 @@ use chat_proto::{
     limits::EVENT_BATCH_BYTES,
 };
 
-use crate::{
-    access::{GroupAccess, Join, Reader, Stored, visible},
-    conversation::{
-        group::log_key,
-        locate::{first_seq_from, has_text},
-        page::{ChannelFrom, HistoryFrom, Page},
-    },
-    message::Part,
-    shard::view::{Stepped, refuse},
-    store::{Direction, Range, ReadRows},
-};
+use crate::access::{GroupAccess, Join, Reader, Stored, visible};
+use crate::replication::store::{Direction, Range, ReadRows};
+use crate::rpc::page::{ChannelFrom, HistoryFrom, Page};
+use crate::rpc::parts::Part;
+use crate::schema::rows::group::log_key;
+use crate::schema::view::{Stepped, refuse};
+use crate::shard::conversation::locate::{first_seq_from, has_text};
 
 /// Redirects a page that starts before the join to the group's home.
 pub(crate) fn redirect(

@@ -1,12 +1,10 @@
 //! Serves PERMISSIONS in a session. GROUP_CONFIGURE and GROUP_JOIN are changes of a group.
 
-use crate::{
-    command::subscription::Subscription,
-    cost,
-    level::Feature,
-    request::Read,
-    session::exchange::{Exchange, Served},
-};
+use crate::base::level::Feature;
+use crate::rpc::cost;
+use crate::rpc::request::Read;
+use crate::schema::settings::subscription::Subscription;
+use crate::session::exchange::{Exchange, Served};
 
 /// Serves PERMISSIONS.
 pub(crate) fn of_app(ex: &mut Exchange<'_>) -> Served {

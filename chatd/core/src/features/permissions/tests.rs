@@ -7,24 +7,20 @@ use chat_proto::{
     ids::GroupId,
 };
 
-use super::command::{PolicyChange, home_of};
-use crate::{
-    command::subscription::Subscription,
-    conversation::permissions::DEFAULTS,
-    features::{groups::command::GroupOp, messages::command::Send, mls::command::MlsOp},
-    fixtures::{
-        simulated::{
-            Node,
-            requests::{create_group, group_state},
-            team::Team,
-            users::{Op, User, described, send_to},
-        },
-        world::{World, person, refused, sent},
-    },
-    rows::policy::{Right, load_policy, policy_key},
-    service::Call,
-    store::Write,
-};
+use crate::replication::store::Write;
+use crate::rpc::service::Call;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::{create_group, group_state};
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::{Op, User, described, send_to};
+use crate::runtime::fixtures::world::{World, person, refused, sent};
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::messages::Send;
+use crate::schema::command::mls::MlsOp;
+use crate::schema::command::permissions::{PolicyChange, home_of};
+use crate::schema::rows::permissions::DEFAULTS;
+use crate::schema::rows::policy::{Right, load_policy, policy_key};
+use crate::schema::settings::subscription::Subscription;
 
 fn set_policy(node: &mut Node, allow: u32, deny: u32) {
     let app = Subscription::hash_of("default");

@@ -5,20 +5,14 @@ use std::cmp::Reverse;
 use chat_proto::{error::Code, ids::MsgId, limits::PINS};
 
 use super::rows::{self, MOST_STORED, Pin, Pins};
-use crate::{
-    access::masks,
-    conversation::{
-        fact::{Change, Fact, Outcome},
-        locate::{find_seq, load_header},
-        log::Target,
-        overlay::Overlay,
-    },
-    shard::{
-        changes::Changes,
-        keys::Values as _,
-        view::{Stepped, View, refuse},
-    },
-};
+use crate::access::masks;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::Target;
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::locate::{find_seq, load_header};
+use crate::shard::fact::{Change, Fact, Outcome};
 
 /// Follows a pin or its removal. Only the committing shard may refuse. Two shards commit the pins of a direct
 /// conversation, so a user can pass the limit there, until the row is full.

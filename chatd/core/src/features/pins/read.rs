@@ -3,10 +3,9 @@
 use chat_proto::{frame, ids::MsgId};
 
 use super::rows::{self, Pins};
-use crate::{
-    conversation::{page::Space, transcript::Transcript},
-    store::{ReadRows, Unreadable},
-};
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::page::Space;
+use crate::shard::conversation::transcript::Transcript;
 
 /// The pinned messages below an id that the reader can see.
 pub(crate) fn page(

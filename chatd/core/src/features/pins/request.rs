@@ -2,14 +2,10 @@
 
 use chat_proto::{frame, ids::MsgId};
 
-use crate::{
-    level::Feature,
-    request::ConversationRead,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-    },
-};
+use crate::base::level::Feature;
+use crate::rpc::request::ConversationRead;
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
 
 /// Serves PINS.
 pub(crate) fn list(ex: &mut Exchange<'_>, get: frame::PinsGet) -> Served {

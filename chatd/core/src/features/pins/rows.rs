@@ -3,12 +3,10 @@
 use chat_proto::{ids::MsgId, limits::PINS};
 use prost::Message;
 
-use crate::{
-    conversation::log::Target,
-    rows::family,
-    shard::keys::Values,
-    store::{Key, Unreadable},
-};
+use crate::replication::store::{Key, Unreadable};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::Values;
+use crate::schema::rows::log::Target;
 
 /// The most pins in a row. They must fit in its header.
 pub(super) const MOST_STORED: usize = 2 * PINS;

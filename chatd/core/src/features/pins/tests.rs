@@ -7,11 +7,9 @@ use chat_proto::{
 };
 
 use super::rows::{MOST_STORED, Pin, Pins};
-use crate::fixtures::simulated::{
-    Node,
-    team::Team,
-    users::{Op, User, described},
-};
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::{Op, User, described};
 
 fn pin(
     node: &mut Node,

@@ -6,14 +6,10 @@
 use chat_proto::ids::UserId;
 
 use super::rows::{LastSeen, key};
-use crate::{
-    command::marks::Departure,
-    shard::{
-        changes::Changes,
-        keys::{self, Profile, Values as _},
-        view::{Stepped, View},
-    },
-};
+use crate::schema::command::marks::Departure;
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
 
 /// Stores the time at which a foreground session begins.
 pub(crate) fn arrives(shard: &View<'_>, user: UserId, changes: &mut Changes) {

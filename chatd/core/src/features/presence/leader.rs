@@ -7,14 +7,12 @@ use chat_proto::{
 };
 
 use super::tracker::PresenceTracker;
-use crate::{
-    access::relations,
-    conversation::history,
-    delivery::Feed,
-    host::context::LeaderContext,
-    message::{Origin, ToSession},
-    store::{ShardStore, Unreadable},
-};
+use crate::access::relations;
+use crate::replication::store::{ShardStore, Unreadable};
+use crate::rpc::session::{Origin, ToSession};
+use crate::shard::conversation::history;
+use crate::shard::leader::LeaderContext;
+use crate::shard::leader::delivery::Feed;
 
 impl PresenceTracker {
     /// Completes a presence subscription, once it is known which users have written to the subscriber.
@@ -30,9 +28,9 @@ impl PresenceTracker {
             return;
         }
         let body = Body::Done(frame::Done {});
-        cx.shared.tell(session, ToSession::Answer { req, body });
+        cx.out.tell(session, ToSession::Answer { req, body });
 
-        let sent = self.subscribe(cx.shared.now, &cx.shared.settings.map, session, users);
+        let sent = self.subscribe(cx.now, cx.map, session, users);
         cx.send_all_to_shards(sent);
     }
 
@@ -43,10 +41,10 @@ impl PresenceTracker {
         feed: &Feed,
     ) {
         if feed.foreground {
-            let tell_ms = cx.shared.now.mono_ms + cx.shared.settings.presence_coalesce_ms;
-            self.went(feed.user, cx.shared.now.unix_ms, tell_ms);
+            let tell_ms = cx.now.mono_ms + cx.presence_coalesce_ms;
+            self.went(feed.user, cx.now.unix_ms, tell_ms);
         }
-        let sent = self.subscribe(cx.shared.now, &cx.shared.settings.map, session, &[]);
+        let sent = self.subscribe(cx.now, cx.map, session, &[]);
         cx.send_all_to_shards(sent);
     }
 
@@ -60,9 +58,9 @@ impl PresenceTracker {
     ) -> Result<(), Unreadable> {
         if self.has_subscriptions() {
             let sessions = cx.delivery.of_user(owner);
-            let store = cx.store();
+            let store = cx.store;
             if self.awaits(sessions, writer) && !relations::separates(store, owner, writer)? {
-                let sent = self.written(&cx.shared.settings.map, sessions, writer);
+                let sent = self.written(cx.map, sessions, writer);
                 cx.send_all_to_shards(sent);
             }
         }
@@ -100,7 +98,7 @@ impl PresenceTracker {
         owner: UserId,
         other: UserId,
     ) -> Result<(), Unreadable> {
-        let store = cx.store();
+        let store = cx.store;
         if relations::separates(store, owner, other)? {
             let sessions = cx.delivery.of_user(owner).to_vec();
             self.show_offline(cx, &sessions, other);

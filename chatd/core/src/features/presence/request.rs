@@ -2,17 +2,13 @@
 
 use chat_proto::frame;
 
-use crate::{
-    cost,
-    request::Request,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        interface::Output,
-        sanctions::check_not_muted,
-        work::{Pending, Waiting},
-    },
-};
+use crate::rpc::cost;
+use crate::rpc::request::Request;
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
+use crate::session::interface::Output;
+use crate::session::sanctions::check_not_muted;
+use crate::session::work::{Pending, Waiting};
 
 /// Serves PRESENCE_SUBSCRIBE.
 pub(crate) fn subscribe(ex: &mut Exchange<'_>, frame: &frame::PresenceSubscribe) -> Served {

@@ -2,11 +2,9 @@
 
 use chat_proto::ids::UserId;
 
-use crate::{
-    rows::{erasure, family},
-    shard::keys::Values,
-    store::{Key, Unreadable},
-};
+use crate::replication::store::{Key, Unreadable};
+use crate::schema::rows::keys::Values;
+use crate::schema::rows::{erasure, family};
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(super) struct LastSeen {

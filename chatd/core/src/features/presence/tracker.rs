@@ -9,16 +9,16 @@ use chat_proto::{
     ids::{SessionId, ShardId, UserId, mix64},
 };
 
-use super::state::{Present, REFRESH_MS, Subscriptions, Watcher};
-use crate::{
-    level::{Feature, Level},
-    message::{Now, ShardPayload},
-    pace::Pace,
-    placement::map::ShardMap,
-    router,
-    shard::keys::Values,
-    store::Unreadable,
-};
+use super::state::{Present, REFRESH_MS, Watcher};
+use super::subscriptions::Subscriptions;
+use crate::base::level::{Feature, Level};
+use crate::base::pace::Pace;
+use crate::base::time::Now;
+use crate::replication::placement::map::ShardMap;
+use crate::replication::router;
+use crate::replication::store::Unreadable;
+use crate::rpc::between_shards::ShardPayload;
+use crate::schema::rows::keys::Values;
 
 /// Messages for other shards.
 type Outgoing = Vec<(ShardId, ShardPayload)>;
@@ -43,7 +43,7 @@ struct Round {
 /// The presence state of one shard's leader.
 #[derive(Debug, Default)]
 pub(crate) struct PresenceTracker {
-    pub(in crate::features) present: Present,
+    pub(crate) present: Present,
     subscriptions: Subscriptions,
     /// Until this time, an absent user may still be reattaching after a failover.
     settled_ms: u64,
@@ -296,7 +296,8 @@ fn told(watcher: Watcher, presences: Vec<frame::Presence>) -> Outgoing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{monotonic, simulated::nth};
+    use crate::runtime::fixtures::monotonic;
+    use crate::runtime::fixtures::simulated::nth;
 
     #[test]
     fn subscriptions_are_renewed_although_nothing_else_is_due() {

@@ -6,16 +6,13 @@ use chat_proto::{
     ids::{ConversationId, GroupId, SessionId, ShardId, UserId},
 };
 
-use crate::{
-    access::relations,
-    conversation::{group, history, roster},
-    host::context::LeaderContext,
-    message::ShardPayload,
-    router,
-    rows::family,
-    shard::keys,
-    store::{ReadRows, ShardStore, Unreadable},
-};
+use crate::access::relations;
+use crate::replication::router;
+use crate::replication::store::{ReadRows, ShardStore, Unreadable};
+use crate::rpc::between_shards::ShardPayload;
+use crate::schema::rows::{family, group, keys};
+use crate::shard::conversation::{history, roster};
+use crate::shard::leader::LeaderContext;
 
 /// The most members of a group in one shard who are shown TYPING.
 const MAX_TYPING: usize = 1024;
@@ -35,7 +32,7 @@ pub(crate) fn typed<S: ShardStore>(
     let Some(of) = conversation.group() else {
         let to = conversation.user().filter(|to| *to != sender);
         if let Some(to) = to {
-            let shard = router::of_user(&cx.shared.settings.map, to);
+            let shard = router::of_user(cx.map, to);
             let conversation = sender.into();
             cx.send_to_shard(
                 shard,
@@ -49,8 +46,8 @@ pub(crate) fn typed<S: ShardStore>(
         }
         return Ok(());
     };
-    let home = router::of_group(&cx.shared.settings.map, of);
-    if home == cx.shard.id {
+    let home = router::of_group(cx.map, of);
+    if home == cx.shard {
         return relay(cx, sender, of, on);
     }
     cx.send_to_shard(
@@ -82,11 +79,11 @@ pub(crate) fn arrives<S: ShardStore>(
             user: sender.0,
         })
     };
-    if cx.shared.typing.passes(cx.shared.now.mono_ms).is_err() {
+    if cx.out.typing.passes(cx.now.mono_ms).is_err() {
         return Ok(());
     }
     if let Some(to) = to {
-        if converse(cx.store(), to, sender)? && !relations::separates(cx.store(), to, sender)? {
+        if converse(cx.store, to, sender)? && !relations::separates(cx.store, to, sender)? {
             show(cx, to, &body(sender.into()));
         }
         return Ok(());
@@ -94,12 +91,12 @@ pub(crate) fn arrives<S: ShardStore>(
     let Some(of) = conversation.group() else {
         return Ok(());
     };
-    if router::of_group(&cx.shared.settings.map, of) != from {
+    if router::of_group(cx.map, of) != from {
         return relay(cx, sender, of, on);
     }
-    let is_ample = cx.shared.typing.is_ample(cx.shared.now.mono_ms);
+    let is_ample = cx.out.typing.is_ample(cx.now.mono_ms);
     let members = roster::read_page(
-        cx.store(),
+        cx.store,
         of,
         None,
         if is_ample {
@@ -113,7 +110,7 @@ pub(crate) fn arrives<S: ShardStore>(
     }
     for member in members {
         let is_online = !cx.delivery.of_user(member).is_empty();
-        let store = cx.store();
+        let store = cx.store;
         if member != sender && !(is_online && relations::separates(store, member, sender)?) {
             show(cx, member, &body(conversation));
         }
@@ -125,7 +122,7 @@ pub(crate) fn arrives<S: ShardStore>(
 fn show<S: ShardStore>(cx: &mut LeaderContext<'_, S>, to: UserId, typing: &Body) {
     let delivery = &mut cx.delivery;
     let signals = delivery.of_user(to).len().max(1);
-    cx.shared.typing.take(cx.shared.now.mono_ms, signals as u64);
+    cx.out.typing.take(cx.now.mono_ms, signals as u64);
     delivery.lossy_signal(to, typing);
 }
 
@@ -135,9 +132,9 @@ fn relay<S: ShardStore>(
     of: GroupId,
     on: bool,
 ) -> Result<(), Unreadable> {
-    let store = cx.store();
+    let store = cx.store;
     if relations::is_member(store, of, sender)? && !group::is_channel(store, of)? {
-        for shard in group::member_shards(store, &cx.shared.settings.map, of)? {
+        for shard in group::member_shards(store, cx.map, of)? {
             let conversation = of.into();
             cx.send_to_shard(
                 shard,

@@ -15,19 +15,13 @@ pub(crate) mod webhooks;
 
 use prost::Message as _;
 
-use crate::{
-    rows::{
-        family,
-        queue::{self, Failure, QueueState, QueuedEvent, Share},
-    },
-    shard::{
-        changes::Changes,
-        effects::Notice,
-        keys::{self, Values as _},
-        view::{Stepped, View},
-    },
-    store::BodyRef,
-};
+use crate::replication::store::BodyRef;
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::queue::{self, Failure, QueueState, QueuedEvent, Share};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::effects::Notice;
 
 /// The size limit of one queue in one shard.
 pub(crate) const MAX_QUEUE_BYTES: u64 = 64 << 20;
@@ -94,7 +88,7 @@ impl<'a> Queue<'a> {
         });
     }
 
-    fn key(&self, family: u8, number: u64) -> crate::store::Key {
+    fn key(&self, family: u8, number: u64) -> crate::replication::store::Key {
         keys::of_shard(family, &[self.id, number])
     }
 

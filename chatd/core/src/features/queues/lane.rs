@@ -7,14 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_proto::frame::push_subscribe::To;
-
-use super::command::{Outcome, Settle};
-use crate::{
-    access::queued::Item,
-    rows::queue::PUSH_QUEUE,
-    service::{Call, Query},
-};
+use crate::rpc::service::{Call, Query};
+use crate::schema::command::queues::{DEFERRAL_MS, Outcome, Settle};
+use crate::schema::rows::queue::PUSH_QUEUE;
 
 /// The most webhook events that one read starts.
 const WEBHOOK_BATCH: u32 = 128;
@@ -25,11 +20,7 @@ const ROUND_MS: u64 = 20;
 /// The first pause after a batch has failed entirely. It doubles with each further one.
 const FIRST_PAUSE_MS: u64 = 1_000;
 const MAX_PAUSE_MS: u64 = 15_000;
-/// The length of a lease. It exceeds the timeout of every attempt.
-const LEASE_MS: u64 = 20_000;
 
-/// How long an event waits if slow attempts of its conversation have its share of the endpoint.
-const DEFERRAL_MS: u64 = 1_000;
 /// The most conversations that are remembered as failing, and for how long after their last failure.
 const MAX_FAILING: usize = 1_024;
 const FAILING_MS: u64 = 60_000;
@@ -133,66 +124,10 @@ impl Lane {
     }
 }
 
-impl Item {
-    /// A key that the events of one conversation share. Notifications have one for each recipient.
-    #[must_use]
-    pub const fn conversation(&self) -> u64 {
-        let event = &self.event;
-        let other = if event.group == 0 {
-            event.sender
-        } else {
-            event.group
-        };
-        other.wrapping_add(event.recipient)
-    }
-
-    /// The outcome that lets later events pass this one without an attempt. It needs `Batch::accepts_leases`.
-    #[must_use]
-    pub fn deferral(&self) -> Outcome {
-        Outcome {
-            wait_ms: DEFERRAL_MS,
-            ..self.lease()
-        }
-    }
-
-    /// The outcome of an attempt that failed with `error`, or succeeded without one.
-    #[must_use]
-    pub fn outcome(&self, error: Option<String>) -> Outcome {
-        const MAX_ERROR_CHARS: usize = 200;
-        // The first outcome hands these over, and their webhook has retries of its own.
-        let native = self.targets.iter().filter(|target| {
-            self.failure.is_none() && matches!(target.subscription.to, Some(To::Native(_)))
-        });
-        Outcome {
-            native: native.map(|target| target.device).collect(),
-            number: self.number,
-            attempts: self.failure.as_ref().map_or(0, |failure| failure.attempts),
-            error: error.map(|error| error.chars().take(MAX_ERROR_CHARS).collect()),
-            ..Outcome::default()
-        }
-    }
-
-    /// The outcome of an attempt that is still in flight. It needs `Batch::accepts_leases`.
-    #[must_use]
-    pub fn lease(&self) -> Outcome {
-        Outcome {
-            is_lease: true,
-            wait_ms: LEASE_MS,
-            ..self.outcome(Some("the attempt is in flight".into()))
-        }
-    }
-}
-
-impl Outcome {
-    /// Removes the fields of feature level 4.
-    pub fn strip_for_level_3(&mut self) {
-        (self.is_lease, self.wait_ms, self.finished) = (false, 0, Vec::new());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::queued::Item;
 
     /// Settles one attempt at time 0, and returns the pause and the size of the next batch.
     fn after(lane: &mut Lane, suspects: &[u64], fails: bool) -> (u64, u32) {

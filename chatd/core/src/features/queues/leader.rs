@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::read;
-use crate::{
-    host::{context::LeaderContext, shared::Shared},
-    message::Origin,
-    service::Reply,
-    store::ShardStore,
-};
+use crate::replication::store::ShardStore;
+use crate::rpc::service::Reply;
+use crate::rpc::session::Origin;
+use crate::shard::leader::LeaderContext;
+use crate::shard::leader::outbound::Outbound;
 
 /// By queue, the dispatcher that waits for work, and the version that it has seen.
 #[derive(Debug, Default)]
@@ -23,27 +22,26 @@ impl Watchers {
         queue: u64,
         version: u64,
     ) {
-        match read::state(cx.store(), queue) {
+        match read::state(cx.store, queue) {
             Ok(state) if state.version == version => {
-                let subscriptions = cx.shard.settings.iter().flat_map(|it| &it.webhooks);
-                if self.0.len() > subscriptions.count() + 1 {
+                if self.0.len() > cx.webhooks + 1 {
                     // Some belong to deleted endpoints. The others watch again after their timeout.
                     self.0.clear();
                 }
                 self.0.insert(queue, (origin, version));
             }
             // The read that follows reports an unreadable row.
-            _ => cx.shared.reply(origin, Reply::Done),
+            _ => cx.out.reply(origin, Reply::Done),
         }
     }
 
     /// Wakes the dispatcher of a queue that has reached this version.
-    pub(crate) fn queued(&mut self, shared: &mut Shared, queue: u64, version: u64) {
+    pub(crate) fn queued(&mut self, out: &mut Outbound, queue: u64, version: u64) {
         if let Some(&(origin, seen)) = self.0.get(&queue)
             && seen != version
         {
             self.0.remove(&queue);
-            shared.reply(origin, Reply::Done);
+            out.reply(origin, Reply::Done);
         }
     }
 }

@@ -2,25 +2,20 @@
 
 use chat_proto::ids::InboxKey;
 
-use super::{
-    command::ClaimTokens,
-    message::{Batch, QueueStatus},
+use crate::access::notification;
+use crate::access::queued::Item;
+use crate::base::level::Feature;
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::service::Reply;
+use crate::rpc::service::queues::{Batch, QueueStatus};
+use crate::schema::command::queues::ClaimTokens;
+use crate::schema::rows::family::{self, API_KEY, ENDPOINT};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::queue::{
+    self, MAX_BATCH, PUSH_QUEUE, QueueState, Share, TokenScan, all_credentials, backoff_ms,
+    decode_rows,
 };
-use crate::{
-    access::{notification, queued::Item},
-    command::settings::Settings,
-    level::Feature,
-    rows::{
-        family::{self, API_KEY, ENDPOINT},
-        queue::{
-            self, MAX_BATCH, PUSH_QUEUE, QueueState, Share, TokenScan, all_credentials, backoff_ms,
-            decode_rows,
-        },
-    },
-    service::Reply,
-    shard::keys::{self, Values as _},
-    store::{ReadRows, Unreadable},
-};
+use crate::schema::settings::Settings;
 
 /// How long a device has to acknowledge a message before it is notified.
 pub(crate) const PUSH_DELAY_MS: u64 = 5_000;

@@ -5,17 +5,13 @@ use chat_proto::{
     frame::{self, push_subscribe::To},
 };
 
-use super::command::{FCM_DATA, PushChange};
-use crate::{
-    cost,
-    level::Feature,
-    request::Request,
-    service::Call,
-    session::{
-        exchange::{Exchange, Served},
-        interface::WebPushSettings,
-    },
-};
+use crate::base::level::Feature;
+use crate::rpc::cost;
+use crate::rpc::request::Request;
+use crate::rpc::service::Call;
+use crate::schema::command::queues::{FCM_DATA, PushChange};
+use crate::session::exchange::{Exchange, Served};
+use crate::session::interface::WebPushSettings;
 
 /// The longest APNs or FCM token. Real ones have fewer than 300 bytes.
 const MAX_TOKEN_BYTES: usize = 2048;

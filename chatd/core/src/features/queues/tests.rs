@@ -11,24 +11,24 @@ use chat_proto::{
     ids::ShardId,
 };
 
-use super::{
-    apply::MAX_QUEUE_BYTES,
-    command::{Endpoint, Outcome, Purge, PushChange, Replay, Settle, WebhookChange},
-    read,
+use super::apply::MAX_QUEUE_BYTES;
+use super::read;
+use crate::access::queued::Item;
+use crate::base::rules::Rules;
+use crate::rpc::service::{Query, Reply};
+use crate::runtime::dispatch::reads::query;
+use crate::runtime::fixtures::world::{Person, World, person};
+use crate::schema::command;
+use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::command::operations::Operation;
+use crate::schema::command::queues::{
+    Endpoint, Outcome, Purge, PushChange, Replay, Settle, WebhookChange,
 };
-use crate::{
-    access::queued::Item,
-    command::{self, rules::Rules, subscription::EventKind},
-    conversation::action::{Action, Verb},
-    features::{accounts, operations, query},
-    fixtures::world::{Person, World, person},
-    rows::{
-        family,
-        queue::{MAX_ENDPOINTS, PUSH_QUEUE, QueueState},
-    },
-    service::{Query, Reply},
-    shard::{effects::Answer, keys},
-};
+use crate::schema::rows::action::{Action, Verb};
+use crate::schema::rows::queue::{MAX_ENDPOINTS, PUSH_QUEUE, QueueState};
+use crate::schema::rows::{family, keys};
+use crate::schema::settings::subscription::EventKind;
+use crate::shard::effects::Answer;
 
 const SHARD: ShardId = ShardId(1);
 const QUEUE: u64 = 9;
@@ -328,13 +328,11 @@ fn revoking_a_users_tokens_ends_the_older_push_subscriptions() {
         apply(&mut world, subscribe(device));
     }
     world.ts_ms += 1_000;
-    let cutoff = accounts::command::Account {
+    let cutoff = Account {
         app: "default".into(),
         user: bob.user().0,
         name: String::new(),
-        change: Some(accounts::command::AccountChange::TokensNotBefore(
-            world.ts_ms,
-        )),
+        change: Some(AccountChange::TokensNotBefore(world.ts_ms)),
     };
     apply(&mut world, cutoff);
     apply(&mut world, subscribe(2));
@@ -356,7 +354,7 @@ fn a_deletion_is_queued_once_even_if_the_receiver_has_hidden_the_message() {
         (&alice, &bob, Verb::Delete),
         (&alice, &bob, Verb::Delete),
     ] {
-        let operation = operations::command::Operation {
+        let operation = Operation {
             app: "default".into(),
             op_id: world.id().0.to_vec().into(),
             conversation: peer.user().0,
@@ -389,7 +387,7 @@ fn a_message_that_is_deleted_in_time_causes_no_notification() {
     apply(&mut world, subscribe);
     let target = world.send(&alice, &bob, "deleted").msg_id;
     send(&mut world, "kept");
-    let delete = operations::command::Operation {
+    let delete = Operation {
         app: alice.app.into(),
         op_id: world.id().0.to_vec().into(),
         conversation: bob.user().0,

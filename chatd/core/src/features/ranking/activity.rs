@@ -9,17 +9,13 @@ use chat_proto::{
     ids::{ConversationId, InboxKey, MsgId, UserId},
 };
 
-use super::{
-    Activity, DAY_MS, Features, MONTH_MS,
-    message::{CANDIDATES, Policy, Sample},
-};
-use crate::{
-    conversation::channel,
-    features::ranking,
-    rows::family::{INCOMING, OWN},
-    shard::keys::{self, Values as _},
-    store::{ReadRows, Unreadable},
-};
+use super::features::{Activity, DAY_MS, MONTH_MS};
+use crate::features::ranking;
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::service::ranking::{CANDIDATES, Features, Policy, Sample};
+use crate::schema::rows::channel;
+use crate::schema::rows::family::{INCOMING, OWN};
+use crate::schema::rows::keys::{self, Values as _};
 
 /// The low bits of a message id, which follow its time.
 const BELOW_TIME_BITS: u32 = 22;
@@ -121,7 +117,7 @@ pub(crate) fn ranked(
         candidates.extend(candidate.order().map(|_| candidate));
     }
     let features = features(store, inbox, &candidates, up_to, now_ms)?;
-    let order = ranking::order(weights, &features);
+    let order = ranking::model::order(weights, &features);
     Ok(order.into_iter().map(|at| candidates[at].id.0).collect())
 }
 

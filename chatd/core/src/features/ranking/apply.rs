@@ -3,21 +3,15 @@
 use chat_proto::error::Code;
 use prost::Message as _;
 
-use super::{
-    command::{RankingChange, RankingModel},
-    message::MAX_APPS,
-    read::all,
-};
-use crate::{
-    command::subscription::Subscription,
-    rows::family::RANKING_MODEL,
-    service::Reply,
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        view::{Stepped, View, refuse},
-    },
-};
+use super::read::all;
+use crate::rpc::service::Reply;
+use crate::rpc::service::ranking::MAX_APPS;
+use crate::schema::command::ranking::{RankingChange, RankingModel};
+use crate::schema::rows::family::RANKING_MODEL;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::settings::subscription::Subscription;
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
 
 /// Applies a change if it replaces the stored version. The answer is what is stored afterwards.
 pub(crate) fn change(

@@ -3,9 +3,9 @@
 //! The sends of one user are not independent, so a few busy users would make a plain confidence interval
 //! far too narrow. Users are therefore hashed into buckets, and the standard error is clustered by bucket.
 
-use super::command::{RankSums, RankingModel};
+use crate::rpc::service::ranking::BUCKETS;
+use crate::schema::command::ranking::{RankSums, RankingModel};
 
-pub(crate) const BUCKETS: usize = 32;
 /// All sums are halved when they hold this many sends, so that old sends fade out.
 const HALVED_AT_SENDS: f64 = 100_000.0;
 /// With fewer sends, or with sends in fewer buckets, no interval is stated.
@@ -23,48 +23,53 @@ pub struct Evaluation {
     pub gain_interval: Option<(f64, f64)>,
 }
 
-impl RankingModel {
-    /// Adds a send whose conversation had these ranks, counted from 0.
-    pub(crate) fn record(&mut self, bucket: usize, model_rank: usize, recency_rank: usize) {
-        self.buckets.resize(BUCKETS, RankSums::default());
-        let sums = &mut self.buckets[bucket % BUCKETS];
-        sums.sends += 1.0;
-        sums.model += 1.0 / (model_rank + 1) as f64;
-        sums.recency += 1.0 / (recency_rank + 1) as f64;
-        if self.total(|it| it.sends) >= HALVED_AT_SENDS {
-            for sums in &mut self.buckets {
-                sums.sends /= 2.0;
-                sums.model /= 2.0;
-                sums.recency /= 2.0;
-            }
+/// Adds a send whose conversation had these ranks, counted from 0.
+pub(crate) fn record(
+    model: &mut RankingModel,
+    bucket: usize,
+    model_rank: usize,
+    recency_rank: usize,
+) {
+    model.buckets.resize(BUCKETS, RankSums::default());
+    let sums = &mut model.buckets[bucket % BUCKETS];
+    sums.sends += 1.0;
+    sums.model += 1.0 / (model_rank + 1) as f64;
+    sums.recency += 1.0 / (recency_rank + 1) as f64;
+    if total(model, |it| it.sends) >= HALVED_AT_SENDS {
+        for sums in &mut model.buckets {
+            sums.sends /= 2.0;
+            sums.model /= 2.0;
+            sums.recency /= 2.0;
         }
     }
+}
 
-    fn total(&self, of: impl Fn(&RankSums) -> f64) -> f64 {
-        self.buckets.iter().map(of).sum()
-    }
+fn total(model: &RankingModel, of: impl Fn(&RankSums) -> f64) -> f64 {
+    model.buckets.iter().map(of).sum()
+}
 
-    /// The evaluation, or `None` before the first send.
-    #[must_use]
-    pub fn evaluation(&self) -> Option<Evaluation> {
-        let sends = Some(self.total(|it| it.sends)).filter(|sends| *sends > 0.0)?;
-        let model_mrr = self.total(|it| it.model) / sends;
-        let recency_mrr = self.total(|it| it.recency) / sends;
-        let gain = model_mrr - recency_mrr;
-        let used = self.buckets.iter().filter(|it| it.sends > 0.0).count();
-        let gain_interval = (sends >= MIN_SENDS && used >= MIN_BUCKETS).then(|| {
-            let freedom = (used - 1) as f64;
-            let squares = self.total(|it| (it.model - it.recency - gain * it.sends).powi(2));
-            let error = (squares * used as f64 / freedom).sqrt() / sends;
-            let margin = student_quantile(freedom) * error;
-            (gain - margin, gain + margin)
+/// The evaluation, or `None` before the first send.
+#[must_use]
+pub fn evaluation(model: &RankingModel) -> Option<Evaluation> {
+    let sends = Some(total(model, |it| it.sends)).filter(|sends| *sends > 0.0)?;
+    let model_mrr = total(model, |it| it.model) / sends;
+    let recency_mrr = total(model, |it| it.recency) / sends;
+    let gain = model_mrr - recency_mrr;
+    let used = model.buckets.iter().filter(|it| it.sends > 0.0).count();
+    let gain_interval = (sends >= MIN_SENDS && used >= MIN_BUCKETS).then(|| {
+        let freedom = (used - 1) as f64;
+        let squares = total(model, |it| {
+            (it.model - it.recency - gain * it.sends).powi(2)
         });
-        Some(Evaluation {
-            model_mrr,
-            recency_mrr,
-            gain_interval,
-        })
-    }
+        let error = (squares * used as f64 / freedom).sqrt() / sends;
+        let margin = student_quantile(freedom) * error;
+        (gain - margin, gain + margin)
+    });
+    Some(Evaluation {
+        model_mrr,
+        recency_mrr,
+        gain_interval,
+    })
 }
 
 /// The 97.5% quantile of Student's t, by its Cornish-Fisher expansion. From 9 degrees of freedom on,

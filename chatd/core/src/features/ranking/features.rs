@@ -1,25 +1,9 @@
 //! Turns the message times and counts of a conversation into the model's features.
 
+use crate::rpc::service::ranking::Features;
+
 pub(crate) const DAY_MS: u64 = 86_400_000;
 pub(crate) const MONTH_MS: u64 = 30 * DAY_MS;
-
-/// The names of the features. Stored weights are in this order, so a new feature goes last.
-pub const FEATURE_NAMES: [&str; 11] = [
-    "position",
-    "age",
-    "sent_age",
-    "received_age",
-    "unanswered",
-    "never_sent",
-    "sent_day",
-    "sent_month",
-    "received_day",
-    "received_month",
-    "group",
-];
-
-/// The features of one conversation, in the order of [`FEATURE_NAMES`].
-pub type Features = [f64; FEATURE_NAMES.len()];
 
 /// The messages of a conversation in one direction.
 #[derive(Clone, Copy, Debug, Default)]

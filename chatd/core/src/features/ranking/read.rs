@@ -4,17 +4,13 @@ use std::sync::Arc;
 
 use chat_proto::{frame, ids::UserId};
 
-use super::{
-    activity::{self, OwnSend},
-    message::{MAX_APPS, Policy},
-};
-use crate::{
-    message::{SortedPage, parts::permute},
-    rows::family::RANKING_MODEL,
-    service::Reply,
-    shard::keys,
-    store::{Range, ReadRows, Unreadable},
-};
+use super::activity::{self, OwnSend};
+use crate::replication::store::{Range, ReadRows, Unreadable};
+use crate::rpc::parts::{SortedPage, permute};
+use crate::rpc::service::Reply;
+use crate::rpc::service::ranking::{MAX_APPS, Policy};
+use crate::schema::rows::family::RANKING_MODEL;
+use crate::schema::rows::keys;
 
 pub(crate) fn all() -> Range {
     keys::all(keys::SHARD, RANKING_MODEL, &[], MAX_APPS)

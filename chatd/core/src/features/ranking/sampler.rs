@@ -13,7 +13,8 @@ use chat_proto::{
     ids::UserId,
 };
 
-use super::{activity::OwnSend, message::Policy};
+use super::activity::OwnSend;
+use crate::rpc::service::ranking::Policy;
 
 /// The most sends that wait for the trainer. Further ones are dropped and counted.
 const MAX_PENDING: usize = 256;

@@ -1,13 +1,13 @@
 //! Tests the model's training and its evaluation.
 
-use super::{
-    command::RankingModel,
-    features::{Activity, DAY_MS, FEATURE_NAMES, Features},
-    message::Sample,
-    model::order,
-    *,
-};
-use crate::{fixtures::simulated::Chance, message::parts::permute};
+use super::evaluation::{evaluation, record};
+use super::features::{Activity, DAY_MS};
+use super::model::{learn, order, untrained};
+use super::*;
+use crate::rpc::parts::permute;
+use crate::rpc::service::ranking::{FEATURE_NAMES, Features, Sample};
+use crate::runtime::fixtures::simulated::Chance;
+use crate::schema::command::ranking::RankingModel;
 
 /// Eight conversations with random activity, newest first.
 fn conversations(random: &mut Chance) -> Vec<Features> {
@@ -27,11 +27,14 @@ fn conversations(random: &mut Chance) -> Vec<Features> {
 
 /// A model that has learned from 1,000 sends of 200 users who choose by this rule.
 fn trained(choose: impl Fn(&[Features], &mut Chance) -> u32) -> RankingModel {
-    let (mut model, mut random) = (RankingModel::untrained("app"), Chance::new(1));
+    let (mut model, mut random) = (untrained("app"), Chance::new(1));
     for _ in 0..1_000 {
         let candidates = conversations(&mut random);
         let chosen = choose(&candidates, &mut random);
-        model.learn(&Sample::new("app", random.below(200), &candidates, chosen));
+        learn(
+            &mut model,
+            &Sample::new("app", random.below(200), &candidates, chosen),
+        );
     }
     model
 }
@@ -39,7 +42,7 @@ fn trained(choose: impl Fn(&[Features], &mut Chance) -> u32) -> RankingModel {
 #[test]
 fn an_untrained_model_orders_by_recency() {
     let candidates = conversations(&mut Chance::new(1));
-    let weights = RankingModel::untrained("app").weights;
+    let weights = untrained("app").weights;
     assert_eq!(order(&weights, &candidates), [0, 1, 2, 3, 4, 5, 6, 7]);
 }
 
@@ -52,7 +55,7 @@ fn a_planted_preference_is_learned_and_reported_as_a_gain() {
         let favourite = placed.max_by(|a, b| a.1[feature].total_cmp(&b.1[feature]));
         favourite.unwrap().0
     });
-    let evaluation = model.evaluation().unwrap();
+    let evaluation = evaluation(&model).unwrap();
     println!("{evaluation:?}");
     assert!(evaluation.model_mrr > 0.75 && evaluation.recency_mrr < 0.4);
     assert!(evaluation.gain_interval.unwrap().0 > 0.3);
@@ -65,35 +68,35 @@ fn a_planted_preference_is_learned_and_reported_as_a_gain() {
 #[test]
 fn users_who_choose_at_random_show_no_gain() {
     let model = trained(|_, random| u32::try_from(random.below(8)).unwrap());
-    let (low, high) = model.evaluation().unwrap().gain_interval.unwrap();
+    let (low, high) = evaluation(&model).unwrap().gain_interval.unwrap();
     assert!(low < 0.0 && high > 0.0, "{low} to {high}");
 }
 
 #[test]
 fn one_busy_user_does_not_make_a_gain_significant() {
-    let mut model = RankingModel::untrained("app");
-    (0..1_000).for_each(|_| model.record(0, 0, 1));
-    assert_eq!(model.evaluation().unwrap().gain_interval, None);
-    (32..1_024).for_each(|user| model.record(user, 0, 0));
-    let evaluation = model.evaluation().unwrap();
+    let mut model = untrained("app");
+    (0..1_000).for_each(|_| record(&mut model, 0, 0, 1));
+    assert_eq!(evaluation(&model).unwrap().gain_interval, None);
+    (32..1_024).for_each(|user| record(&mut model, user, 0, 0));
+    let evaluation = evaluation(&model).unwrap();
     assert!(evaluation.model_mrr - evaluation.recency_mrr > 0.25);
     assert!(evaluation.gain_interval.unwrap().0 < 0.0, "{evaluation:?}");
 }
 
 #[test]
 fn the_interval_is_students_for_buckets_of_one_size() {
-    let mut model = RankingModel::untrained("app");
+    let mut model = untrained("app");
     // Five buckets gain 0.5 and five gain nothing: 0.25 ± 2.262 × 0.0833.
-    (0..100).for_each(|send| model.record(send % 10, 0, send % 2));
-    let (low, high) = model.evaluation().unwrap().gain_interval.unwrap();
+    (0..100).for_each(|send| record(&mut model, send % 10, 0, send % 2));
+    let (low, high) = evaluation(&model).unwrap().gain_interval.unwrap();
     assert!((low - 0.0615).abs() < 0.001 && (high - 0.4385).abs() < 0.001);
 }
 
 #[test]
 fn old_sends_fade_out_of_the_evaluation() {
-    let mut model = RankingModel::untrained("app");
-    (0..300_000).for_each(|send| model.record(send, usize::from(send < 150_000), 0));
-    assert!(model.evaluation().unwrap().model_mrr > 0.9);
+    let mut model = untrained("app");
+    (0..300_000).for_each(|send| record(&mut model, send, usize::from(send < 150_000), 0));
+    assert!(evaluation(&model).unwrap().model_mrr > 0.9);
 }
 
 #[test]

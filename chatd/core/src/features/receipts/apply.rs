@@ -16,24 +16,17 @@ use chat_proto::{
     limits::ID_AHEAD_MS,
 };
 
-use crate::{
-    access::{masks, relations},
-    command::marks::{Acks, ConversationMark, Marks, MarksConfirm, RemoteMark},
-    conversation::{
-        channel, group,
-        marks::{self, Mark, MarkOf, MemberMark},
-        receipts::build_receipt,
-    },
-    features::presence,
-    rows::{erasure, family},
-    shard::{
-        changes::Changes,
-        effects::{NewReceipt, Notice},
-        keys::{self, Device, Head, Values as _},
-        view::{Stepped, View},
-    },
-    store::Range,
-};
+use crate::access::{masks, relations};
+use crate::features::presence;
+use crate::replication::store::Range;
+use crate::schema::command::marks::{Acks, ConversationMark, Marks, MarksConfirm, RemoteMark};
+use crate::schema::rows::keys::{self, Device, Head, Values as _};
+use crate::schema::rows::marks::{self, Mark, MarkOf, MemberMark};
+use crate::schema::rows::{channel, erasure, family, group};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::receipts::build_receipt;
+use crate::shard::effects::{NewReceipt, Notice};
 
 /// The marks and heads that a command has changed. They are written once, when the command ends.
 #[derive(Debug)]

@@ -3,17 +3,13 @@
 use bytes::Bytes;
 use chat_proto::{error::Code, frame, ids::UserId};
 
-use crate::{
-    access::{GroupAccess, masks},
-    conversation::marks::{self, MemberMark},
-    features::groups::read::page,
-    rows::erasure::{self, Erased},
-    shard::{
-        keys::Values as _,
-        view::{Stepped, refuse},
-    },
-    store::ReadRows,
-};
+use crate::access::{GroupAccess, masks};
+use crate::features::groups::read::page;
+use crate::replication::store::ReadRows;
+use crate::schema::rows::erasure::{self, Erased};
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::marks::{self, MemberMark};
+use crate::schema::view::{Stepped, refuse};
 
 /// MARKS: what members have read, at most `limit` behind `cursor`.
 pub(crate) fn member_marks(

@@ -6,14 +6,10 @@ use chat_proto::{
     ids::MsgId,
 };
 
-use crate::{
-    request::{GroupRead, Request},
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        work::Waiting,
-    },
-};
+use crate::rpc::request::{GroupRead, Request};
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
+use crate::session::work::Waiting;
 
 /// The most groups whose marks one session follows. One more is LIMIT_EXCEEDED.
 const MAX_FOLLOWED: usize = 32;

@@ -2,19 +2,16 @@ use bytes::Bytes;
 use chat_proto::{frame::group_change, ids::ShardId};
 
 use super::*;
-use crate::{
-    command::{
-        marks::{Acks, ConversationMark, DeviceAck, Marks, MarksConfirm, RemoteMark},
-        rules::Rules,
-    },
-    conversation::{
-        history::{load_cursor, read_events},
-        marks::{self, Mark},
-        receipts::{marks_between, read_pending, receipts_since},
-    },
-    fixtures::world::{Person, World, conversation, device, person, remote},
-    shard::{effects::Notice, keys},
+use crate::base::rules::Rules;
+use crate::runtime::fixtures::world::{Person, World, conversation, device, person, remote};
+use crate::schema::command::marks::{
+    Acks, ConversationMark, DeviceAck, Marks, MarksConfirm, RemoteMark,
 };
+use crate::schema::rows::keys;
+use crate::schema::rows::marks::{self, Mark};
+use crate::shard::conversation::history::{load_cursor, read_events};
+use crate::shard::conversation::receipts::{marks_between, read_pending, receipts_since};
+use crate::shard::effects::Notice;
 
 /// Alice has sent Bob three messages.
 fn three() -> (World, Person, Person, Vec<i64>) {

@@ -5,17 +5,13 @@
 
 use chat_proto::{codec::Encoding, frame, ids::UserId};
 
-use super::{
-    cursor::{Cursor, Source},
-    message::Search,
-    scan::{ROWS, Scan, Scanned, Scans, page_bytes},
-    searcher::{Extent, Searcher},
-};
-use crate::{
-    conversation::page::Space,
-    shard::view::Stepped,
-    store::{ReadRows, Unreadable},
-};
+use super::scan::{ROWS, Scan, Scanned, Scans};
+use super::searcher::{Extent, Searcher};
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::page::Space;
+use crate::rpc::search::cursor::{Cursor, Source};
+use crate::rpc::search::query::{Search, page_bytes};
+use crate::schema::view::Stepped;
 
 /// A page that is being filled.
 #[derive(Clone, PartialEq)]

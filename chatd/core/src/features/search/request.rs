@@ -7,24 +7,18 @@ use chat_proto::{
     limits::Limits,
 };
 
-use super::{
-    cursor::{Cursor, unknown_cursor},
-    message::{Filter, Search},
-    pager::Pager,
-};
-use crate::{
-    level::Feature,
-    message::{Identity, Origin},
-    placement::map::ShardMap,
-    request::{GroupRead, Read, Request, ToShard},
-    router,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        parts::Received,
-        work::Waiting,
-    },
-};
+use crate::base::level::Feature;
+use crate::replication::placement::map::ShardMap;
+use crate::replication::router;
+use crate::rpc::request::{GroupRead, Read, Request, ToShard};
+use crate::rpc::search::cursor::{Cursor, unknown_cursor};
+use crate::rpc::search::query::{Filter, Search};
+use crate::rpc::session::{Identity, Origin};
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
+use crate::session::parts::Received;
+use crate::session::search_pager::Pager;
+use crate::session::work::Waiting;
 
 /// The most searches in progress in a session, which holds their cursors and results.
 const MAX_SEARCHES: usize = 8;

@@ -12,28 +12,21 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::message::Filter;
-use crate::store::{Direction, Key, Range, ReadRows, Row, Unreadable};
+use crate::replication::store::{Direction, Key, Range, ReadRows, Row, Unreadable};
+use crate::rpc::search::query::Filter;
 
-/// The stored bytes that one page covers for a query of up to two terms.
-const PAGE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 /// The rows that are read at once, and the most that the shard thread copies from its memtable.
 pub(super) const ROWS: usize = 1_024;
 /// The bytes of bodies that are read at once.
 const BODY_BYTES: usize = 1 << 20;
 
-/// The stored bytes that one page covers. Each term can take a pass over every text.
-pub(super) fn page_bytes(filter: &Filter) -> usize {
-    PAGE_BYTES / filter.parse().map_or(1, |it| it.terms().div_ceil(2).max(1))
-}
-
 /// The job of a search thread.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scans {
-    pub(super) filter: Filter,
+    pub(crate) filter: Filter,
     pub(super) scans: Vec<Scan>,
     /// No further scan is begun after this many bytes.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 /// The rows of one log that are scanned. Their keys have one prefix, and end with a number.
@@ -42,13 +35,13 @@ pub(super) struct Scan {
     /// The keys without their number.
     pub(super) prefix: Key,
     /// The positions are `first .. before`.
-    pub(super) first: u64,
-    pub(super) before: u64,
+    pub(crate) first: u64,
+    pub(crate) before: u64,
     /// The position and the number of each row, by falling position. Without this list, all rows are read, and a
     /// row's position is its number.
     pub(super) listed: Option<Vec<(u64, u64)>>,
     /// The scan ends with the row that reaches this many bytes.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// The scan ends with this many candidates.
     pub(super) wanted: usize,
 }
@@ -56,12 +49,12 @@ pub(super) struct Scan {
 /// A row with a matching text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
-    pub(super) position: u64,
+    pub(crate) position: u64,
     /// The number in the row's key.
     pub(super) seq: u64,
-    pub(super) conversation: ConversationId,
+    pub(crate) conversation: ConversationId,
     /// The id of the message or of the edit.
-    pub(super) id: MsgId,
+    pub(crate) id: MsgId,
     /// The message, if the row is an edit.
     pub(super) target: Option<MsgId>,
 }
@@ -74,11 +67,11 @@ pub struct Scanned {
     /// All positions from this one on are scanned.
     pub(super) floor: u64,
     /// The id in the last row.
-    pub(super) reached: Option<i64>,
+    pub(crate) reached: Option<i64>,
     /// The id in the last row that was not imported.
     pub(super) reached_live: Option<i64>,
     pub(super) rows: u64,
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl Scans {

@@ -5,26 +5,18 @@ use chat_proto::{
     ids::{ConversationId, GroupId, UserId},
 };
 
-use super::{
-    cursor::{Cursor, Source},
-    scan::Candidate,
-};
-use crate::{
-    access::{Actor, GroupAccess, Home, InGroup, Join, UseInbox, authorize},
-    conversation::{
-        channel::membership_key,
-        group::{self, Roster},
-        history::read_head,
-        overlay::Overlay,
-        transcript::Transcript,
-    },
-    rows::family,
-    shard::{
-        keys::{self, Values as _},
-        view::{Stepped, answer_of},
-    },
-    store::{Direction, Key, Range, ReadRows, Unreadable},
-};
+use super::scan::Candidate;
+use crate::access::{Actor, GroupAccess, Home, InGroup, Join, UseInbox, authorize};
+use crate::replication::store::{Direction, Key, Range, ReadRows, Unreadable};
+use crate::rpc::search::cursor::{Cursor, Source};
+use crate::schema::rows::channel::membership_key;
+use crate::schema::rows::family;
+use crate::schema::rows::group::{self, Roster};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::view::{Stepped, answer_of};
+use crate::shard::conversation::history::read_head;
+use crate::shard::conversation::transcript::Transcript;
 
 /// The most groups of a user that one read checks for a log.
 const GROUPS_PER_PAGE: usize = if cfg!(test) { 2 } else { 256 };
@@ -32,16 +24,16 @@ const GROUPS_PER_PAGE: usize = if cfg!(test) { 2 } else { 256 };
 /// The user who searches.
 #[derive(Clone, PartialEq)]
 pub(super) struct Searcher {
-    pub(super) user: UserId,
-    pub(super) app: String,
+    pub(crate) user: UserId,
+    pub(crate) app: String,
     /// The only conversation that is searched, or 0.
-    pub(super) conversation: u64,
+    pub(crate) conversation: u64,
 }
 
 /// The rows of a source that the user may search.
 pub(super) struct Extent {
     pub(super) prefix: Key,
-    pub(super) first: u64,
+    pub(crate) first: u64,
     pub(super) end: u64,
     pub(super) access: Option<GroupAccess>,
 }

@@ -13,23 +13,17 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use super::{
-    cursor::{Cursor, Source},
-    message::Filter,
-    scan::{ROWS, Scan, Scans},
-    span::{self, Span},
-};
-use crate::{
-    fixtures::simulated::{
-        Node,
-        requests::create_group,
-        team::Team,
-        users::{Op, User, described, send_to},
-    },
-    rows::family,
-    shard::keys,
-    store::{Key, Row, memory::MemoryStore},
-};
+use super::scan::{ROWS, Scan, Scans};
+use crate::replication::store::memory::MemoryStore;
+use crate::replication::store::{Key, Row};
+use crate::rpc::search::cursor::{Cursor, Source};
+use crate::rpc::search::query::Filter;
+use crate::rpc::search::span::{self, Span};
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::create_group;
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::{Op, User, described, send_to};
+use crate::schema::rows::{family, keys};
 
 fn of(query: &str) -> frame::Search {
     frame::Search {

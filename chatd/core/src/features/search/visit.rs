@@ -7,23 +7,17 @@ use chat_proto::{
     ids::{ConversationId, MsgId, UserId},
 };
 
-use super::{
-    cursor::Source,
-    round::{Findings, Hit, Round},
-    scan::{Candidate, ROWS, Scan, Scanned, Scans},
-    searcher::Searcher,
-    span::Span,
-};
-use crate::{
-    conversation::{
-        history::read_postings,
-        overlay::Overlay,
-        page::{HistoryFrom, Space},
-    },
-    rows::family,
-    shard::{keys, view::Stepped},
-    store::{Direction, Key, Range, ReadRows, Unreadable},
-};
+use super::scan::{Candidate, ROWS, Scan, Scanned, Scans};
+use super::searcher::Searcher;
+use crate::replication::store::{Direction, Key, Range, ReadRows, Unreadable};
+use crate::rpc::page::{HistoryFrom, Space};
+use crate::rpc::search::cursor::Source;
+use crate::rpc::search::round::{Findings, Hit, Round};
+use crate::rpc::search::span::Span;
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::rows::{family, keys};
+use crate::schema::view::Stepped;
+use crate::shard::conversation::history::read_postings;
 
 /// The bytes that a message is assumed to have at least.
 const MESSAGE_BYTES: usize = 64;

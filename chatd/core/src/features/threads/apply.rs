@@ -6,35 +6,27 @@ use chat_proto::{
     limits::ID_AHEAD_MS,
 };
 
-use super::{
-    command::ThreadMark,
-    rows::{self, Followed, List, Mark, Thread},
+use super::rows::{self, Followed, List, Mark, Thread};
+use crate::access::{
+    Actor, ChangeMessage, GroupAccess, Home, InGroup, UseInbox, authorize, no_such_message,
+    relations,
 };
-use crate::{
-    access::{
-        Actor, ChangeMessage, GroupAccess, Home, InGroup, UseInbox, authorize, no_such_message,
-        relations,
-    },
-    command::Command,
-    conversation::{
-        action::Verb,
-        channel::hiding_key,
-        fact::{Fact, Outcome, References},
-        locate::find_seq,
-        log::{Log, Target},
-        overlay::Overlay,
-        received::{find_in_group, may_have_copy, search_log},
-    },
-    rows::erasure::load_erased,
-    shard::{
-        changes::Changes,
-        effects::Answer,
-        keys::{self, Values as _},
-        progress::progress,
-        view::{Stepped, View, refuse, user},
-    },
-    store::Direction,
-};
+use crate::replication::store::Direction;
+use crate::schema::command::Command;
+use crate::schema::command::threads::ThreadMark;
+use crate::schema::rows::action::Verb;
+use crate::schema::rows::channel::hiding_key;
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::rows::progress::progress;
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::locate::find_seq;
+use crate::shard::conversation::received::{find_in_group, may_have_copy, search_log};
+use crate::shard::effects::Answer;
+use crate::shard::fact::{Fact, Outcome, References};
 
 /// For this long after its commit, a message may still be on its way to its author's inbox. That includes a failover.
 const IN_TRANSIT_MS: u64 = 30_000;

@@ -9,17 +9,17 @@ use chat_proto::{
     ids::MsgId,
 };
 
-use super::{
-    read::search_replies,
-    rows::{self, List},
-};
-use crate::{
-    access::no_such_message,
-    conversation::{locate::find_seq, page::Space, transcript::Transcript},
-    message::{parts::Outline, unread::OutlinedReply},
-    shard::{keys::Values as _, view::Stepped},
-    store::{ReadRows, Unreadable},
-};
+use super::read::search_replies;
+use super::rows::{self, List};
+use crate::access::no_such_message;
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::page::Space;
+use crate::rpc::parts::Outline;
+use crate::rpc::unread::OutlinedReply;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::view::Stepped;
+use crate::shard::conversation::locate::find_seq;
+use crate::shard::conversation::transcript::Transcript;
 
 /// Whether the home's page lacks a root or a pinned message that the reader's inbox may have, or may have hidden.
 pub(crate) fn lacks_message(

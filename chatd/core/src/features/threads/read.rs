@@ -6,20 +6,14 @@ use chat_proto::{
 };
 
 use super::rows::{self, List, Mark};
-use crate::{
-    access::no_such_message,
-    conversation::{
-        log::Target,
-        page::{HistoryFrom, Space},
-        transcript::Transcript,
-    },
-    rows::erasure::load_erased,
-    shard::{
-        keys::{self, Values},
-        view::Stepped,
-    },
-    store::{Direction, Range, ReadRows, Unreadable},
-};
+use crate::access::no_such_message;
+use crate::replication::store::{Direction, Range, ReadRows, Unreadable};
+use crate::rpc::page::{HistoryFrom, Space};
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::keys::{self, Values};
+use crate::schema::rows::log::Target;
+use crate::schema::view::Stepped;
+use crate::shard::conversation::transcript::Transcript;
 
 /// A thread's last reply is sought in up to [`LAST_REPLY_READS`] reads of this many replies.
 const LAST_REPLIES: usize = 16;

@@ -6,19 +6,16 @@ use chat_proto::{
     ids::{GroupId, MsgId},
 };
 
-use super::command::ThreadMark;
-use crate::{
-    conversation::page::HistoryFrom,
-    cost,
-    level::Feature,
-    message::{Identity, Origin, unread::ThreadQuery},
-    placement::map::ShardMap,
-    request::{ConversationRead, Read, Request, ToShard},
-    session::{
-        check,
-        exchange::{Exchange, Served},
-    },
-};
+use crate::base::level::Feature;
+use crate::replication::placement::map::ShardMap;
+use crate::rpc::cost;
+use crate::rpc::page::HistoryFrom;
+use crate::rpc::request::{ConversationRead, Read, Request, ToShard};
+use crate::rpc::session::{Identity, Origin};
+use crate::rpc::unread::ThreadQuery;
+use crate::schema::command::threads::ThreadMark;
+use crate::session::check;
+use crate::session::exchange::{Exchange, Served};
 
 /// Serves THREADS.
 pub(crate) fn list(ex: &mut Exchange<'_>, get: frame::ThreadsGet) -> Served {

@@ -3,13 +3,10 @@
 use chat_proto::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId, mix64};
 use prost::Message;
 
-use crate::{
-    conversation::log::{Log, Target},
-    message::unread::Position,
-    rows::family,
-    shard::keys,
-    store::{Direction, Key, Range},
-};
+use crate::replication::store::{Direction, Key, Range};
+use crate::rpc::unread::Position;
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::{family, keys};
 
 /// A list of postings about the replies to one root.
 #[derive(Clone, Copy)]
@@ -113,7 +110,7 @@ pub(super) fn mark(root: &Target, user: UserId) -> Key {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct Mark {
     #[prost(int64, tag = "1")]
-    pub(super) seen: i64,
+    pub(crate) seen: i64,
     #[prost(bool, tag = "2")]
     pub(super) takes_part: bool,
     /// If a new account marks a reply from before the erasure of its name, the id of that erasure. Otherwise 0.

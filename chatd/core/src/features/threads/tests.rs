@@ -5,11 +5,9 @@ use chat_proto::{
     frame::{self, Body, event::What, thread_get::From},
 };
 
-use crate::fixtures::simulated::{
-    Node,
-    team::Team,
-    users::{Op, User, described, send_to},
-};
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::team::Team;
+use crate::runtime::fixtures::simulated::users::{Op, User, described, send_to};
 
 /// Each thread as its replies, its last reply and, for a user who takes part, its unread replies.
 fn listed(node: &mut Node, who: User, conversation: u64) -> Vec<(u64, String, Option<u64>)> {

@@ -9,23 +9,19 @@ use chat_proto::{
     limits::EVENT_BATCH_BYTES,
 };
 
-use super::{
-    outline::{complete_thread, outline_replies},
-    read::{last_reply, search_replies, summary},
-    rows::{self, Followed, List, Mark},
-};
-use crate::{
-    access::{Actor, Home, InGroup, authorize, relations},
-    conversation::{history::read_head, log::Target, page::Space, transcript::Transcript},
-    message::{
-        Part,
-        parts::PART_BYTES,
-        unread::{FoundThread, FoundThreads, ThreadQuery},
-    },
-    rows::family,
-    shard::{keys, view::answer_of},
-    store::{Direction, Range, ReadRows, Unreadable},
-};
+use super::outline::{complete_thread, outline_replies};
+use super::read::{last_reply, search_replies, summary};
+use super::rows::{self, Followed, List, Mark};
+use crate::access::{Actor, Home, InGroup, authorize, relations};
+use crate::replication::store::{Direction, Range, ReadRows, Unreadable};
+use crate::rpc::page::Space;
+use crate::rpc::parts::{PART_BYTES, Part};
+use crate::rpc::unread::{FoundThread, FoundThreads, ThreadQuery};
+use crate::schema::rows::log::Target;
+use crate::schema::rows::{family, keys};
+use crate::schema::view::answer_of;
+use crate::shard::conversation::history::read_head;
+use crate::shard::conversation::transcript::Transcript;
 
 /// The most threads that one shard examines for a page.
 const THREADS_PER_READ: usize = 512;

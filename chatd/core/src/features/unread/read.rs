@@ -6,16 +6,13 @@ use chat_proto::{
     limits::CONVERSATIONS_COUNTED,
 };
 
-use crate::{
-    access::Actor,
-    features::{channels, messages::conversations::unread_of},
-    message::Part,
-    rows::{
-        account::{is_muted, is_set},
-        family,
-    },
-    store::{ReadRows, Unreadable},
-};
+use crate::access::Actor;
+use crate::features::channels;
+use crate::features::messages::conversations::unread_of;
+use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::parts::Part;
+use crate::schema::rows::account::{is_muted, is_set};
+use crate::schema::rows::family;
 
 /// Counts the inbox's conversations, and names the channels that count.
 pub(crate) fn count_inbox(rows: &impl ReadRows, user: UserId) -> Result<Part, Unreadable> {

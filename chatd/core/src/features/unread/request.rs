@@ -1,11 +1,9 @@
 //! Serves UNREAD in a session.
 
-use crate::{
-    cost,
-    level::Feature,
-    request::Read,
-    session::exchange::{Exchange, Served},
-};
+use crate::base::level::Feature;
+use crate::rpc::cost;
+use crate::rpc::request::Read;
+use crate::session::exchange::{Exchange, Served};
 
 pub(crate) fn total(ex: &mut Exchange<'_>) -> Served {
     ex.begin(Feature::Lookups)?;

@@ -9,18 +9,15 @@ use chat_proto::{
 };
 
 use super::rooms::{Notices, Participant, RoomKey, Rooms};
-use crate::{
-    access::{Actor, Home, InGroup, Speak, authorize, relations},
-    host::{context::LeaderContext, shared::Shared},
-    level::Feature,
-    message::{
-        Origin, ToSession,
-        voice::{Audio, Packet, VoiceCall, VoiceVerb},
-    },
-    service::Reply,
-    shard::view::{Stepped, answer_of},
-    store::{ShardStore, Unreadable},
-};
+use crate::access::{Actor, Home, InGroup, Speak, authorize, relations};
+use crate::base::level::Feature;
+use crate::replication::store::{ShardStore, Unreadable};
+use crate::rpc::service::Reply;
+use crate::rpc::session::{Origin, ToSession};
+use crate::rpc::voice::{Audio, Packet, VoiceCall, VoiceVerb};
+use crate::schema::view::{Stepped, answer_of};
+use crate::shard::leader::LeaderContext;
+use crate::shard::leader::outbound::Outbound;
 
 impl Rooms {
     /// Serves a request about a floor.
@@ -31,7 +28,7 @@ impl Rooms {
         user: UserId,
         call: VoiceCall,
     ) -> Result<(), Unreadable> {
-        let (now_ms, term) = (cx.shared.now.mono_ms, floor_term(cx));
+        let (now_ms, term) = (cx.now.mono_ms, floor_term(cx));
         let (session, conversation) = (origin.session, call.conversation);
         let who = Participant { user, conversation };
         let mut notices = Notices::new();
@@ -65,7 +62,7 @@ impl Rooms {
                 })
             }
         };
-        announce(cx.shared, notices);
+        announce(cx.out, notices);
         match served {
             Ok(Some(key)) => {
                 let floor = self.state(now_ms, term, &key, session, conversation);
@@ -73,14 +70,14 @@ impl Rooms {
                     (0, body) => ToSession::Signal(body),
                     (req, body) => ToSession::Answer { req, body },
                 };
-                cx.shared.tell(session, message);
+                cx.out.tell(session, message);
             }
-            Ok(None) => cx.shared.reply(origin, Reply::Done),
+            Ok(None) => cx.out.reply(origin, Reply::Done),
             // The session renewed its listening by itself, so no request of the client can be refused.
             Err(refusal) if origin.req == 0 && !refusal.code.retryable() => {
                 self.remove_listener(cx, session, conversation);
             }
-            Err(refusal) => cx.shared.refuse(origin, refusal),
+            Err(refusal) => cx.out.refuse(origin, refusal),
         }
         Ok(())
     }
@@ -92,7 +89,7 @@ impl Rooms {
         session: SessionId,
         packet: Arc<Packet>,
     ) {
-        let (now_ms, voice) = (cx.shared.now.mono_ms, &packet.voice);
+        let (now_ms, voice) = (cx.now.mono_ms, &packet.voice);
         let Some(by_node) = self.hear(now_ms, session, voice) else {
             let lost = frame::Floor {
                 conversation: voice.conversation,
@@ -102,18 +99,16 @@ impl Rooms {
                 end: End::Lost.into(),
                 ..frame::Floor::default()
             };
-            return cx
-                .shared
-                .tell(session, ToSession::Signal(Body::Floor(lost)));
+            return cx.out.tell(session, ToSession::Signal(Body::Floor(lost)));
         };
-        if cx.shared.audio.passes(now_ms).is_err() {
-            return cx.shared.tell(session, ToSession::AudioDropped);
+        if cx.out.audio.passes(now_ms).is_err() {
+            return cx.out.tell(session, ToSession::AudioDropped);
         }
         for mut others in by_node.into_values() {
-            cx.shared.audio.take(now_ms, others.len() as u64);
+            cx.out.audio.take(now_ms, others.len() as u64);
             if let Some(addressed) = others.pop() {
                 let packet = Arc::clone(&packet);
-                cx.shared
+                cx.out
                     .tell(addressed, ToSession::Audio(Audio { packet, others }));
             }
         }
@@ -122,8 +117,8 @@ impl Rooms {
     /// Ends the grants that have run out.
     pub(crate) fn on_time<S: ShardStore>(&mut self, cx: &mut LeaderContext<'_, S>) {
         let mut notices = Notices::new();
-        self.expire(cx.shared.now.mono_ms, &mut notices);
-        announce(cx.shared, notices);
+        self.expire(cx.now.mono_ms, &mut notices);
+        announce(cx.out, notices);
     }
 
     /// Frees the floor and the places of a session that has ended.
@@ -134,9 +129,9 @@ impl Rooms {
     ) {
         let mut notices = Notices::new();
 
-        self.forget(cx.shared.now.mono_ms, session, &mut notices);
+        self.forget(cx.now.mono_ms, session, &mut notices);
         notices.retain(|(to, _)| *to != session);
-        announce(cx.shared, notices);
+        announce(cx.out, notices);
     }
 
     /// Takes the floor and the audio from users who are no longer members of a group. In an
@@ -148,7 +143,7 @@ impl Rooms {
     ) -> Result<(), Unreadable> {
         let key = RoomKey::Group(of);
         for (session, who) in self.listeners(&key) {
-            if !relations::is_member(cx.store(), of, who.user)? {
+            if !relations::is_member(cx.store, of, who.user)? {
                 self.remove_listener(cx, session, who.conversation);
             }
         }
@@ -192,8 +187,8 @@ impl Rooms {
     fn revoke_floor<S: ShardStore>(&mut self, cx: &mut LeaderContext<'_, S>, session: SessionId) {
         let mut notices = Notices::new();
 
-        self.end(cx.shared.now.mono_ms, session, End::Lost, &mut notices);
-        announce(cx.shared, notices);
+        self.end(cx.now.mono_ms, session, End::Lost, &mut notices);
+        announce(cx.out, notices);
     }
 
     fn remove_listener<S: ShardStore>(
@@ -207,14 +202,13 @@ impl Rooms {
             removed: true,
             ..self.free(floor_term(cx), conversation)
         };
-        cx.shared
-            .tell(session, ToSession::Signal(Body::Floor(floor)));
+        cx.out.tell(session, ToSession::Signal(Body::Floor(floor)));
     }
 }
 
-fn announce(shared: &mut Shared, notices: Notices) {
+fn announce(out: &mut Outbound, notices: Notices) {
     for (session, floor) in notices {
-        shared.tell(session, ToSession::Signal(Body::Floor(floor)));
+        out.tell(session, ToSession::Signal(Body::Floor(floor)));
     }
 }
 
@@ -226,15 +220,9 @@ fn admits<S: ShardStore>(
 ) -> Stepped<()> {
     let action = Speak {
         epoch: (!floor.salt.is_empty()).then_some(floor.epoch),
-        now_ms: cx.shared.now.unix_ms,
+        now_ms: cx.now.unix_ms,
     };
-    authorize(
-        cx.store(),
-        Actor::owner(UserId(floor.speaker)),
-        action,
-        group,
-    )
-    .map(drop)
+    authorize(cx.store, Actor::owner(UserId(floor.speaker)), action, group).map(drop)
 }
 
 /// The room in which a user may hold this grant.
@@ -260,10 +248,10 @@ fn room_of<S: ShardStore>(
     Participant { user, conversation }: Participant,
     app: String,
 ) -> Result<Result<RoomKey, Refusal>, Unreadable> {
-    if let Err(refusal) = cx.shard.check_feature(Feature::Voice) {
+    if let Err(refusal) = cx.readiness.clone().and(cx.level.check(Feature::Voice)) {
         return Ok(Err(refusal));
     }
-    let store = cx.store();
+    let store = cx.store;
     if let Some(of) = conversation.group() {
         let access = authorize(
             store,
@@ -289,5 +277,5 @@ fn room_of<S: ShardStore>(
 
 /// The term by which grants are ordered. Their numbers begin again after a doubling, which raises no Raft term.
 fn floor_term<S: ShardStore>(cx: &LeaderContext<'_, S>) -> u64 {
-    (u64::from(cx.shard.epoch().saturating_sub(1)) << 32) + cx.shard.replica.term()
+    (u64::from(cx.epoch.saturating_sub(1)) << 32) + cx.term
 }

@@ -11,28 +11,20 @@ use chat_proto::{
     limits::{VOICE_BYTES_A_SECOND, VOICE_CONVERSATIONS, VOICE_PACKET_BYTES, VOICE_SALT_BYTES},
 };
 
-use crate::{
-    bucket::{Bucket, Rate},
-    cost,
-    level::Feature,
-    message::{
-        Now,
-        voice::{Packet, VoiceVerb},
-    },
-    request::{Request, ToShard},
-    router,
-    session::{
-        check,
-        exchange::{Exchange, Served},
-        interface::{Output, VoiceOutput},
-        listener,
-        rate_limiter::Verdict,
-        sanctions,
-        state::Session,
-        voice::{Speaking, VoiceState},
-        work::{Pending, Waiting},
-    },
-};
+use crate::base::bucket::{Bucket, Rate};
+use crate::base::level::Feature;
+use crate::base::time::Now;
+use crate::replication::router;
+use crate::rpc::cost;
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::voice::{Packet, VoiceVerb};
+use crate::session::exchange::{Exchange, Served};
+use crate::session::interface::{Output, VoiceOutput};
+use crate::session::rate_limiter::Verdict;
+use crate::session::state::Session;
+use crate::session::voice::{Speaking, VoiceState};
+use crate::session::work::{Pending, Waiting};
+use crate::session::{check, listener, sanctions};
 
 /// The burst lets a speaker catch up after its connection has stalled.
 const RATE: Rate = Rate::per_second(VOICE_BYTES_A_SECOND, 2 * VOICE_BYTES_A_SECOND);

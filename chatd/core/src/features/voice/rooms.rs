@@ -11,7 +11,7 @@ use chat_proto::{
     limits::{FLOOR_MS, FLOOR_SILENCE_MS, VOICE_LISTENERS},
 };
 
-use crate::message::Origin;
+use crate::rpc::session::Origin;
 
 /// The FLOOR frames that a change causes, each with its receiver.
 pub(crate) type Notices = Vec<(SessionId, frame::Floor)>;

@@ -2,13 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
-use chat_proto::ids::{MsgId, ShardId};
+use chat_proto::{
+    error::{Code, Refusal},
+    frame::{self, Body},
+    ids::{MsgId, ShardId},
+};
 
 use super::*;
-use crate::{
-    message::{Part, PartEpoch, PartRead, ToSession},
-    router,
-};
+use crate::replication::router;
+use crate::rpc::parts::{Part, PartEpoch, PartRead};
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::session::ToSession;
 
 /// The first names that the doubling of two shards puts in this shard.
 fn names_in(shard: u16) -> impl Iterator<Item = String> {
@@ -45,7 +49,7 @@ impl Moving {
     /// Returns what the session submits, apart from its spending.
     fn step(&mut self, input: Input) -> Vec<ToShard> {
         let (mut out, mut submitted) = (Vec::new(), Vec::new());
-        self.session.step(self.node.now, input, &mut out);
+        step_session(&mut self.session, self.node.now, input, &mut out);
         for output in out {
             match output {
                 Output::Submit(to) if !matches!(to.request, Request::Spent { .. }) => {

@@ -1,7 +1,12 @@
 //! Tests of requests with invalid fields.
 
+use chat_proto::{
+    error::Code,
+    frame::{self, Body},
+};
+
 use super::*;
-use crate::fixtures::simulated::requests::history_get;
+use crate::runtime::fixtures::simulated::requests::history_get;
 
 /// Fields that are wrong, each in a message that is good otherwise.
 fn bad_sends(node: &mut Node) -> Vec<(frame::Send, Code)> {

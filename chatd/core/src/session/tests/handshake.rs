@@ -1,6 +1,12 @@
 //! HELLO, tokens and REAUTH.
 
+use chat_proto::{
+    error::Code,
+    frame::{self, Body},
+};
+
 use super::*;
+use crate::base::time::Now;
 
 /// What a session that sends only this first is closed with.
 fn closed_by(hello: frame::Hello) -> Option<Code> {
@@ -63,7 +69,7 @@ fn a_slow_upgrade_does_not_extend_the_hello_deadline() {
     let mut session = alone().hello_by(700);
     assert_eq!(session.deadline_ms(), Some(700));
     let mut out = Vec::new();
-    session.step(at(700), Input::Tick, &mut out);
+    step_session(&mut session, at(700), Input::Tick, &mut out);
     assert!(matches!(out.last(), Some(Output::Close(Some(why))) if why.code == Code::HelloTimeout));
 }
 
@@ -72,13 +78,13 @@ fn time_in_the_login_queue_does_not_count_against_the_client() {
     let mut session = alone().hello_by(5_000);
     let mut out = Vec::new();
     let hello = Frame::new(0, Body::Hello(Node::hello("ann", 1, None)));
-    session.step(at(4_900), Input::Frame(hello), &mut out);
+    step_session(&mut session, at(4_900), Input::Frame(hello), &mut out);
     assert!(matches!(out.last(), Some(Output::Authenticate(_))));
     out.clear();
-    session.step(at(9_000), Input::Tick, &mut out);
+    step_session(&mut session, at(9_000), Input::Tick, &mut out);
     assert!(out.is_empty(), "the server takes its time: {out:?}");
     assert_eq!(session.deadline_ms(), Some(14_900));
-    session.step(at(14_900), Input::Tick, &mut out);
+    step_session(&mut session, at(14_900), Input::Tick, &mut out);
     assert!(matches!(out.last(), Some(Output::Close(Some(why))) if why.code == Code::Unavailable));
 }
 

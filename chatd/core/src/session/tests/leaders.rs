@@ -1,16 +1,17 @@
 //! Tests that a session keeps its position across leader changes.
 
-use chat_proto::ids::{MsgId, SessionId, ShardId};
+use chat_proto::{
+    error::Code,
+    frame::{self, Body},
+    ids::{MsgId, SessionId, ShardId},
+};
 
 use super::*;
-use crate::{
-    fixtures::{
-        monotonic,
-        simulated::requests::{create_group, marks_get},
-    },
-    message::ToSession,
-    session::progress::Progress,
-};
+use crate::base::time::Now;
+use crate::rpc::session::ToSession;
+use crate::runtime::fixtures::monotonic;
+use crate::runtime::fixtures::simulated::requests::{create_group, marks_get};
+use crate::session::progress::Progress;
 
 /// What a session asks is led elsewhere now.
 pub(super) fn not_led(node: &mut Node, session: SessionId) {
@@ -307,12 +308,10 @@ fn marks_that_wait_long_for_a_leader_are_kept() {
 /// anew for that, again and again, each time by an entry of the log.
 #[test]
 fn a_refused_receipt_subscription_causes_no_reattach_loop() {
-    use crate::{
-        conversation::page::HistoryFrom,
-        host::MAX_WARMING,
-        message::Origin,
-        request::{Read, Request, ToShard},
-    };
+    use crate::rpc::page::HistoryFrom;
+    use crate::rpc::request::{Read, Request, ToShard};
+    use crate::rpc::session::Origin;
+    use crate::runtime::reads::cold_reads::MAX_WARMING;
     let mut node = Node::with(1, 1, |host, _| {
         (host.turn_units, host.pass_units) = (u32::MAX, u32::MAX);
     });
@@ -346,7 +345,7 @@ fn a_refused_receipt_subscription_causes_no_reattach_loop() {
     node.run(10);
     assert_eq!(node.warming(), MAX_WARMING);
     let group = GroupId(group);
-    let shard = crate::router::of_group(&node.settings.map, group);
+    let shard = crate::replication::router::of_group(&node.settings.map, group);
     node.host.store(shard).unwrap().cool(group.key());
     let before = node.host.counters().attached;
     not_led(&mut node, ann);
@@ -597,13 +596,13 @@ fn receipts_that_came_while_a_session_had_no_leader_are_told_by_the_next() {
 
 /// Whether the client is told of a gap that the next leader reports.
 fn is_gap_told(oldest: u64, head: u64) -> bool {
-    use crate::message::{Allowance, Attached, Resumed};
+    use crate::rpc::session::{Allowance, Attached, Resumed};
     let mut node = Node::new(1, 1);
     let ann = node.attach("ann", 1, None);
     node.disk_hangs = true;
     node.input(ann, Input::Host(ToSession::Led(ShardId(1))));
     let attached = Attached {
-        shard: crate::message::ShardState::default(),
+        shard: crate::rpc::session::ShardState::default(),
         attachment: 2,
         first: 1,
         inbox_head: head,

@@ -6,14 +6,14 @@ use chat_proto::{
     ids::SessionId,
 };
 
-use crate::{
-    cost,
-    fixtures::simulated::{Node, users::User},
-    level::{Level, NodeLevel},
-    message::ToSession,
-    request::{Read, Request},
-    session::{Input, Output, Session},
-};
+use crate::base::level::{Level, NodeLevel};
+use crate::rpc::cost;
+use crate::rpc::request::{Read, Request};
+use crate::rpc::session::ToSession;
+use crate::runtime::dispatch::frames::step_session;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::users::User;
+use crate::session::{Input, Output, Session};
 
 fn at_initial_level() -> (Node, User) {
     let mut node = Node::with(1, 1, |host, _| host.level = NodeLevel::default());
@@ -28,7 +28,12 @@ fn session(node: &mut Node, id: SessionId) -> &mut Session {
 /// The request that the session submits for a frame. No shard receives it.
 fn submitted(node: &mut Node, who: User, body: Body) -> Request {
     let (now, body, mut out) = (node.now, Some(body), Vec::new());
-    session(node, who.session).step(now, Input::Frame(Frame { req: 1, body }), &mut out);
+    step_session(
+        session(node, who.session),
+        now,
+        Input::Frame(Frame { req: 1, body }),
+        &mut out,
+    );
     let request = out.into_iter().find_map(|it| match it {
         Output::Submit(to) if to.request.describe().req == Some(1) => Some(to.request),
         _ => None,

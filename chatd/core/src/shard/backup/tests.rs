@@ -4,11 +4,11 @@ use bytes::Bytes;
 use chat_proto::ids::ShardId;
 
 use super::*;
-use crate::{
-    command::{Command, compaction::RunName, settings::Bootstrap},
-    fixtures::world::World,
-    shard::restore,
-};
+use crate::runtime::fixtures::world::World;
+use crate::schema::command::Command;
+use crate::schema::command::compaction::RunName;
+use crate::schema::settings::Bootstrap;
+use crate::shard::restore;
 
 const SHARD: ShardId = ShardId(1);
 

@@ -4,14 +4,13 @@ use bytes::Bytes;
 use chat_proto::ids::ShardId;
 
 use super::*;
-use crate::{
-    command::{Command, compaction::Flush},
-    compaction::{Layout, Retention},
-    conversation::receipts,
-    fixtures::world::{START_MS, World, conversation, person, refused, sent},
-    shard::effects::{Answer, Effects},
-    store::{Run, Write},
-};
+use crate::replication::store::{Run, Write};
+use crate::runtime::compaction::{Layout, Retention};
+use crate::runtime::fixtures::world::{START_MS, World, conversation, person, refused, sent};
+use crate::schema::command::Command;
+use crate::schema::command::compaction::Flush;
+use crate::shard::conversation::receipts;
+use crate::shard::effects::{Answer, Effects};
 
 const SHARD: ShardId = ShardId(1);
 const HOUR_MS: u64 = 3_600_000;
@@ -178,7 +177,8 @@ fn a_new_id_is_above_the_read_mark_of_an_expired_message_from_the_future() {
 fn the_layout_takes_few_reads_for_many_pending_and_executed_plans() {
     use std::cell::Cell;
 
-    use crate::store::{GroupHead, Row, memory::MemoryStore};
+    use crate::replication::store::memory::MemoryStore;
+    use crate::replication::store::{GroupHead, Row};
 
     struct Counted(MemoryStore, Cell<usize>);
     impl ReadRows for Counted {
@@ -225,7 +225,7 @@ fn the_layout_takes_few_reads_for_many_pending_and_executed_plans() {
     }));
     let store = Counted(store, Cell::new(0));
     let layout = Layout::read(&store, runs, u64::MAX).unwrap();
-    let limits = crate::compaction::Limits {
+    let limits = crate::runtime::compaction::Limits {
         max_run_bytes: 0,
         ..Default::default()
     };
@@ -235,7 +235,7 @@ fn the_layout_takes_few_reads_for_many_pending_and_executed_plans() {
 
 #[test]
 fn a_plan_has_large_parts_from_level_5() {
-    use crate::store::Rules;
+    use crate::base::rules::Rules;
     for (rules, is_large) in [(Rules::Four, false), (Rules::Five, true)] {
         let mut world = World::new(1);
         world.rules = rules;

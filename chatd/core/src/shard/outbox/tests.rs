@@ -1,12 +1,8 @@
 use super::*;
-use crate::{
-    features::messages::command::Send,
-    fixtures::world::{Person, World, person, refused, sent},
-    shard::{
-        effects::{Answer, Effects},
-        settings,
-    },
-};
+use crate::runtime::fixtures::world::{Person, World, person, refused, sent};
+use crate::schema::command::messages::Send;
+use crate::shard::effects::{Answer, Effects};
+use crate::shard::settings;
 
 const SHARD: ShardId = ShardId(1);
 
@@ -268,7 +264,7 @@ fn person_in(world: &World, shard: ShardId, prefix: &str) -> Person {
 
 #[test]
 fn a_host_asks_before_old_and_new_outboxes_of_a_later_incarnation_send() {
-    let mut node = crate::fixtures::simulated::Node::new(4, 1);
+    let mut node = crate::runtime::fixtures::simulated::Node::new(4, 1);
     let ann = node.attach("ann", 1, None);
     node.text(ann, 1, "bob", "before");
     node.wait_sent(ann, 1);
@@ -310,7 +306,7 @@ fn a_host_asks_before_old_and_new_outboxes_of_a_later_incarnation_send() {
 /// more.
 #[test]
 fn a_question_of_a_new_incarnation_that_was_lost_is_asked_again() {
-    let mut node = crate::fixtures::simulated::Node::new(8, 1);
+    let mut node = crate::runtime::fixtures::simulated::Node::new(8, 1);
     let ann = node.attach("ann", 1, None);
     node.text(ann, 1, "bob", "before");
     node.wait_sent(ann, 1);

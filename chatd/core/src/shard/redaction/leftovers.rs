@@ -6,20 +6,16 @@ use logstore_types::erase::RowSource;
 use prost::Message as _;
 
 use super::Source;
-use crate::{
-    access::masks,
-    command::{outbox::Effect, subscription::EventKind},
-    conversation::{
-        group::log_key,
-        log::{Log, Target},
-    },
-    rows::{family, queue::QueuedEvent},
-    shard::{
-        keys::{self, OutboxRow, Values as _},
-        trimming,
-    },
-    store::{Key, Unreadable},
-};
+use crate::access::masks;
+use crate::replication::store::{Key, Unreadable};
+use crate::schema::command::outbox::Effect;
+use crate::schema::command::outbox::OutboxRow;
+use crate::schema::rows::group::log_key;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::queue::QueuedEvent;
+use crate::schema::rows::{family, trimming};
+use crate::schema::settings::subscription::EventKind;
 
 /// Whether a replaced row or a tombstone holds nothing that a purge round has to remove. The caller also
 /// applies [`redact`](super::redact) to the row.

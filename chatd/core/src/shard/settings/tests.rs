@@ -2,12 +2,10 @@ use bytes::Bytes;
 use chat_proto::ids::ShardId;
 
 use super::*;
-use crate::{
-    command::compaction::Flush,
-    fixtures::world::{START_MS, World, message, person, refused},
-    shard::effects::Effects,
-    topology::placement::PlacedReplica,
-};
+use crate::replication::topology::placement::PlacedReplica;
+use crate::runtime::fixtures::world::{START_MS, World, message, person, refused};
+use crate::schema::command::compaction::Flush;
+use crate::shard::effects::Effects;
 
 fn settings(version: u64) -> Settings {
     Settings {

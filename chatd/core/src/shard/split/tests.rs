@@ -5,22 +5,18 @@ use chat_proto::{
 };
 
 use super::*;
-use crate::{
-    conversation::{
-        channel::{MembersSeq, load_members_sent, members_applied_key},
-        group::member_shards,
-    },
-    features::erasure::command::{Erase, EraseStep, RoundReport},
-    fixtures::world::{World, group_state, member, one_per_shard, person, refused, sent},
-    rows::erasure::load_ledger,
-    shard::outbox,
-    store::memory::MemoryStore,
-    topology::{
-        change::TopologyChange,
-        split::{SplitProgress, Stage},
-        tests::bootstrapped,
-    },
+use crate::replication::store::memory::MemoryStore;
+use crate::replication::topology::change::TopologyChange;
+use crate::replication::topology::split::{SplitProgress, Stage};
+use crate::replication::topology::tests::bootstrapped;
+use crate::runtime::fixtures::world::{
+    World, group_state, member, one_per_shard, person, refused, sent,
 };
+use crate::schema::command::erasure::{Erase, EraseStep, RoundReport};
+use crate::schema::rows::channel::{MembersSeq, load_members_sent, members_applied_key};
+use crate::schema::rows::erasure::load_ledger;
+use crate::schema::rows::group::member_shards;
+use crate::shard::outbox;
 
 const PARENT: ShardId = ShardId(1);
 

@@ -2,7 +2,7 @@
 
 use bytes::{Buf as _, Bytes};
 use chat_proto::frame::{Body, ConversationsPage};
-use chatd_core::peer::{NoFrame, Segments};
+use chatd_core::rpc::peer::{NoFrame, Segments};
 
 use super::*;
 use crate::peers::{
@@ -336,7 +336,7 @@ fn typing_between_shards_is_dropped_as_early_as_that_for_sessions() {
 
 #[test]
 fn audio_overtakes_other_classes_and_is_dropped_when_its_own_is_full() {
-    use chatd_core::message::voice::{Audio, Packet};
+    use chatd_core::rpc::voice::{Audio, Packet};
     let voice = chat_proto::frame::Voice {
         data: filling(1_000).into(),
         ..Default::default()

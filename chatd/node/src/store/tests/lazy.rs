@@ -2,14 +2,14 @@
 //! batches end.
 
 use chat_proto::ids::{NodeId, SessionId, UserId};
-use chatd_core::{
-    command::{compaction::Flush, settings::Settings},
-    features::messages::command::Send,
-    host::{Effect, Host, HostSettings, ToHost},
-    message::{Now, Origin},
-    placement::map::ShardMap,
-    request::{Request, ToShard},
-};
+use chatd_core::base::time::Now;
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::session::Origin;
+use chatd_core::runtime::{Effect, Host, HostSettings, ToHost};
+use chatd_core::schema::command::compaction::Flush;
+use chatd_core::schema::command::messages::Send;
+use chatd_core::schema::settings::Settings;
 
 use super::*;
 

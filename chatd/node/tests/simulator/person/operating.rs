@@ -49,7 +49,7 @@ pub(crate) struct Operating {
 impl Operating {
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
-            upgrades: scenario.first_level == chatd_core::level::Level::INITIAL,
+            upgrades: scenario.first_level == chatd_core::base::level::Level::INITIAL,
             ..Self::default()
         }
     }

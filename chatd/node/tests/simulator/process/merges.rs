@@ -2,16 +2,11 @@
 
 use std::cell::Cell;
 
-use chatd_core::{
-    rows::{erasure::State, family},
-    shard::{
-        compaction::{self, Progress},
-        keys,
-        redaction::redact,
-        trimming,
-    },
-    store::KeyFilter,
-};
+use chatd_core::replication::store::KeyFilter;
+use chatd_core::schema::rows::erasure::State;
+use chatd_core::schema::rows::progress::{self, Progress};
+use chatd_core::schema::rows::{family, keys, trimming};
+use chatd_core::shard::redaction::redact;
 use logstore::{erase::RowSource, inspect, key::Shape, storage::Storage};
 
 use super::*;
@@ -103,7 +98,7 @@ impl Before {
 
     fn read(worker: &Worker, storage: &Arc<dyn Storage>, shard: ShardId) -> Option<Self> {
         let store = worker.host().store(shard)?;
-        let progress = compaction::progress(store).ok()?;
+        let progress = progress::progress(store).ok()?;
         let dedup_limit_ms = progress.ids_before_ms;
         let mut rows = store.range(&all_rows()).ok()?;
         rows.retain(|(key, _)| {

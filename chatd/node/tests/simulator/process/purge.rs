@@ -1,6 +1,6 @@
 //! A node's part of a purge round, as the daemon does it.
 
-use chatd_core::placement::map::SYSTEM;
+use chatd_core::replication::placement::map::SYSTEM;
 
 use super::*;
 

@@ -7,12 +7,11 @@ use std::{
 };
 
 use chat_node::topology::{Cache, FromCache};
-use chatd_core::{
-    level::Feature,
-    peer::ToNode,
-    placement::map::SYSTEM,
-    topology::{Topology, split::Stage},
-};
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::split::Stage;
+use chatd_core::rpc::peer::ToNode;
 
 use super::*;
 

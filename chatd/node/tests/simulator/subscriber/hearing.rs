@@ -4,7 +4,7 @@ use chat_proto::{
     error::Code,
     frame::{self, Body, Frame, event::What, group_change::Kind},
 };
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 
 use super::{Pending, Subscriber, record::Record, user_id};
 

@@ -1,7 +1,7 @@
 //! Chooses the requests of a device that uses a channel and an account.
 
 use chat_proto::frame::{self, Body, history_get::From};
-use chatd_core::message::Now;
+use chatd_core::base::time::Now;
 
 use super::{SECOND_DEVICE, Subscriber, TWO_DEVICES, name, record::Record, user_id};
 use crate::{chance::Chance, sending::uuid};

@@ -11,17 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::restore::Restore;
 use chat_proto::event::Header;
-use chatd_core::{
-    command::{
-        Command,
-        backup::{BackupJob, EndBackupJob},
-        settings::Bootstrap,
-    },
-    placement::map::SYSTEM,
-    rows::family,
-    shard::{backup, keys, settings},
-    store::{Key, Row},
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::store::{Key, Row};
+use chatd_core::schema::command::Command;
+use chatd_core::schema::command::backup::{BackupJob, EndBackupJob};
+use chatd_core::schema::rows::settings::current;
+use chatd_core::schema::rows::{family, keys};
+use chatd_core::schema::settings::Bootstrap;
+use chatd_core::shard::backup;
 use logstore::snapshot::{SegmentList, Snapshot, Wanted};
 
 use super::{rest::SETTLES_MS, *};
@@ -329,11 +326,11 @@ impl World {
         self.drain(&mut node);
         for shard in shards.keys() {
             let store = node.worker(*shard).unwrap().host().store(*shard).unwrap();
-            let settings = settings::current(store).unwrap().unwrap();
+            let settings = current(store).unwrap().unwrap();
             let generation = settings.generation;
             let limits = settings.retention_age_ms & settings.retention_bytes;
             assert_eq!(
-                limits & chatd_core::command::settings::RETENTION_PAUSED != 0,
+                limits & chatd_core::schema::settings::RETENTION_PAUSED != 0,
                 self.backups.pauses_retention,
                 "backup: a restored shard loses the pause of retention"
             );
@@ -418,7 +415,9 @@ fn a_backup_restores_every_message_and_a_confirmation_that_crosses_its_cut_is_fo
     };
     let happened = run(1, None);
     assert!(happened.count(Event::Restore) > 0 && happened.count(Event::InFlightAtCut) > 0);
-    let bug = Some(Bug::Core(chatd_core::plant::Plant::ConfirmationCrossesCut));
+    let bug = Some(Bug::Core(
+        chatd_core::base::plant::Plant::ConfirmationCrossesCut,
+    ));
     // Not every schedule has a confirmation under way at the cut.
     let failure = (2..=5).find_map(|seed| std::panic::catch_unwind(|| run(seed, bug)).err());
     let failure = failure.unwrap();

@@ -11,7 +11,7 @@ use chat_node::peers::{
     Connection, Ended, InFlightRequests, InboundStream, Incoming, LocalDispatcher, Negotiated, Way,
 };
 use chat_node::topology::Cache;
-use chatd_core::message::ShardMessage;
+use chatd_core::rpc::between_shards::ShardMessage;
 
 use super::*;
 

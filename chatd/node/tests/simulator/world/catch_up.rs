@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use chat_node::peers::{Forwarded, InFlightRequests};
 use chat_proto::{body, ids::UserId};
-use chatd_core::{
-    features::messages, host::ShardStatus, message::Origin, plant::Plant, router,
-    topology::MoveLimits,
-};
+use chatd_core::base::plant::Plant;
+use chatd_core::replication::router;
+use chatd_core::replication::topology::MoveLimits;
+use chatd_core::rpc::session::Origin;
+use chatd_core::runtime::ShardStatus;
+use chatd_core::schema::command::messages::Send;
 
 use super::*;
 use crate::sending::uuid;
@@ -66,7 +68,7 @@ impl World {
     pub(super) fn write_one(&mut self, nth: usize) {
         let (at, name) = (self.holder(nth), self.writer());
         let user = UserId::of("default", &name).0;
-        let send = messages::command::Send {
+        let send = Send {
             app: "default".into(),
             sender: user,
             sender_name: name.clone(),

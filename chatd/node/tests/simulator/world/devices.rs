@@ -9,10 +9,10 @@ use chat_proto::{
     error::Code,
     frame::{self, Body, Frame, Lane, event::What},
 };
-use chatd_core::{
-    message::{Identity, verdict::Verdict},
-    session::{Input, Output, Session, VoiceOutput},
-};
+use chatd_core::rpc::session::Identity;
+use chatd_core::rpc::verdict::Verdict;
+use chatd_core::runtime::step_session;
+use chatd_core::session::{Input, Output, Session, VoiceOutput};
 
 use super::{
     driven::{Driven, sleep},
@@ -226,7 +226,7 @@ impl World {
             if let Input::Frame(frame) = &input {
                 note("says", frame);
             }
-            connection.session.step(now, input, &mut out);
+            step_session(&mut connection.session, now, input, &mut out);
             for output in out.drain(..) {
                 match output {
                     Output::Write { bytes, .. } | Output::Voice(VoiceOutput::Write(bytes)) => {

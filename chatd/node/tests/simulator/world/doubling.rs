@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use chatd_core::{
-    command::split::{Phase, SplitOrder},
-    message::{ShardMessage, ShardPayload},
-    topology::{Topology, change::TopologyChange, split::Stage},
-};
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::TopologyChange;
+use chatd_core::replication::topology::split::Stage;
+use chatd_core::rpc::between_shards::{ShardMessage, ShardPayload};
+use chatd_core::schema::settings::seal::{Phase, SplitOrder};
 
 use super::*;
 

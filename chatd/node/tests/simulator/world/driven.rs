@@ -16,22 +16,14 @@ use chat_proto::{
     frame::{self, Body},
     ids::{InboxKey, UserId},
 };
-use chatd_core::{
-    features::{
-        acting::Actor,
-        erasure::{
-            message::{Found, Query},
-            procedure::{self, Cluster},
-        },
-        media::{
-            command::{MediaChange, MediaFile, MediaStep},
-            message::MediaQuery,
-        },
-    },
-    message::Origin,
-    placement::map::SYSTEM,
-    service::{self, Call, Reply},
-};
+use chatd_core::features::erasure::procedure::{self, Cluster};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::erasure::{Found, Query};
+use chatd_core::rpc::service::media::MediaQuery;
+use chatd_core::rpc::service::{self, Call, Reply};
+use chatd_core::rpc::session::Origin;
+use chatd_core::runtime::dispatch::acting::Actor;
+use chatd_core::schema::command::media::{MediaChange, MediaFile, MediaStep};
 
 use super::*;
 use crate::sending::uuid;

@@ -6,10 +6,8 @@ use chat_proto::{
     frame::{self, Body, content, target::To},
     ids::UserId,
 };
-use chatd_core::features::erasure::{
-    command::Erasure,
-    procedure::{self, Cluster as _},
-};
+use chatd_core::features::erasure::procedure::{self, Cluster as _};
+use chatd_core::schema::command::erasure::Erasure;
 
 use super::{driven::Driven, *};
 

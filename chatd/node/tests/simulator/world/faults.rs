@@ -1,7 +1,7 @@
 //! Starts and ends faults.
 
 use chat_node::peers::LocalDispatcher;
-use chatd_core::router;
+use chatd_core::replication::router;
 
 use super::*;
 use crate::person::user;

@@ -4,7 +4,7 @@ use chat_proto::{
     frame::{self, Body, PresenceState, target::To},
     ids::UserId,
 };
-use chatd_core::message::Identity;
+use chatd_core::rpc::session::Identity;
 
 use super::{
     devices::{Device, DeviceKey},

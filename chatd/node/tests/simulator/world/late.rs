@@ -3,7 +3,9 @@
 
 use chat_node::segments::Written;
 use chat_proto::ids::UserId;
-use chatd_core::{host::PeerMessage, plant::Plant, request::Read};
+use chatd_core::base::plant::Plant;
+use chatd_core::replication::replica::PeerMessage;
+use chatd_core::rpc::request::Read;
 
 use super::{catch_up::SHARD, *};
 

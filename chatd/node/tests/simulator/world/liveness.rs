@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::peers::{Forwarded, InFlightRequests};
 use chat_proto::{body, ids::UserId};
-use chatd_core::{features::messages, message::Origin, router};
+use chatd_core::replication::router;
+use chatd_core::rpc::session::Origin;
+use chatd_core::schema::command::messages::Send;
 
 use super::*;
 use crate::sending::{self, uuid};
@@ -161,7 +163,7 @@ impl World {
         };
         for (&shard, name) in &self.probes.open {
             let user = UserId::of("default", name).0;
-            let send = messages::command::Send {
+            let send = Send {
                 app: "default".into(),
                 sender: user,
                 sender_name: name.clone(),

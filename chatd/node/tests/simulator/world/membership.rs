@@ -4,17 +4,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use chat_node::topology::standalone;
-use chatd_core::{
-    host::TopologyOutcome,
-    placement::map::SYSTEM,
-    topology::{
-        Topology,
-        change::TopologyChange,
-        placement::Placement,
-        planner::{self, Goal},
-        registry::RegisteredNode,
-    },
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::topology::Topology;
+use chatd_core::replication::topology::change::TopologyChange;
+use chatd_core::replication::topology::placement::Placement;
+use chatd_core::replication::topology::planner::{self, Goal};
+use chatd_core::replication::topology::registry::RegisteredNode;
+use chatd_core::runtime::TopologyOutcome;
 
 use super::*;
 use crate::{configurations::REPLICATION, scenario::Changes};

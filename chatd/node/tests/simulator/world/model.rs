@@ -12,10 +12,9 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
-use chatd_core::{
-    features::{erasure::command::Erasure, media::command::MediaFile},
-    level::Level,
-};
+use chatd_core::base::level::Level;
+use chatd_core::schema::command::erasure::Erasure;
+use chatd_core::schema::command::media::MediaFile;
 use facts::{Fact, Facts, Marker};
 use reference::{Model, Who};
 use rules::Reader;

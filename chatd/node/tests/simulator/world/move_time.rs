@@ -1,6 +1,6 @@
 //! The fixed cost of a move, on virtual time. It decides how long the moves of small shards take.
 
-use chatd_core::topology::MoveStep;
+use chatd_core::replication::topology::MoveStep;
 
 use super::*;
 use crate::scenario::Changes;

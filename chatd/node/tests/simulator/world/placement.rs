@@ -1,13 +1,13 @@
 //! Tests that a shard's voters persist across restarts, and that a leaderless shard does not fill the WAL.
 
-use chatd_core::topology::placement::{PlacedReplica, Placement};
+use chatd_core::replication::topology::placement::{PlacedReplica, Placement};
 
 use super::*;
 
 const SHARD: ShardId = ShardId(2);
 
 impl World {
-    fn shard(&self) -> chatd_core::host::ShardStatus {
+    fn shard(&self) -> chatd_core::runtime::ShardStatus {
         let running = self.nodes[0].running.as_ref().unwrap();
         let host = running.node.workers[worker_of(SHARD, WORKERS)].host();
         let mut shards = host.status().into_iter();

@@ -1,12 +1,10 @@
 //! The last phase of some runs: people chat under faults while retention deletes their messages.
 
-use chatd_core::{
-    command::settings::{Settings, SettingsChange},
-    placement::map::SYSTEM,
-    rows::family,
-    shard::{keys, settings},
-    store::{Direction, Key},
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::store::{Direction, Key};
+use chatd_core::schema::rows::settings::current;
+use chatd_core::schema::rows::{family, keys};
+use chatd_core::schema::settings::{Settings, SettingsChange};
 
 use super::{rest::SETTLES_MS, *};
 
@@ -78,9 +76,8 @@ impl World {
     pub(super) fn set_retention(&mut self, retention_age_ms: u64, retention_bytes: u64) {
         let wanted = (retention_age_ms, retention_bytes);
         self.until(SETTLES_MS, false, |world| {
-            let current = |node: &Process, shard| {
-                settings::current(node.worker(shard)?.host().store(shard)?).ok()?
-            };
+            let current =
+                |node: &Process, shard| current(node.worker(shard)?.host().store(shard)?).ok()?;
             let is_set = |it: Settings| (it.retention_age_ms, it.retention_bytes) == wanted;
             let lacks = |shard: &ShardId| {
                 let mut copies = world.whole_copies(*shard);

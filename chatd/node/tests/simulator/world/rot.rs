@@ -287,7 +287,8 @@ fn a_node_that_ends_in_order_or_is_short_of_memory_loses_nothing_and_no_room() {
 /// Requests of one session, a message of so many bytes each.
 fn sends(shard: ShardId, map: &ShardMap, count: u32, bytes: usize) -> Vec<ToShard> {
     use chat_proto::{body, ids::UserId};
-    use chatd_core::{message::Origin, router};
+    use chatd_core::replication::router;
+    use chatd_core::rpc::session::Origin;
     let name = (0..)
         .map(|number| format!("u{number}"))
         .find(|name| router::of_user(map, UserId::of("default", name)) == shard)
@@ -297,7 +298,7 @@ fn sends(shard: ShardId, map: &ShardMap, count: u32, bytes: usize) -> Vec<ToShar
         let mut id = [0; 16];
         id[..6].copy_from_slice(&1_790_000_000_000_u64.to_be_bytes()[2..]);
         (id[6], id[8], id[15]) = (0x70, 0x80, u8::try_from(req).unwrap());
-        let send = chatd_core::features::messages::command::Send {
+        let send = chatd_core::schema::command::messages::Send {
             app: "default".into(),
             sender: ann.0,
             sender_name: "ann".into(),

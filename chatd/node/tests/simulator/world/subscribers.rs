@@ -1,12 +1,10 @@
 //! Connects the devices that use a channel and accounts, and checks them at rest. A third of the
 //! seeds have them, among them all that end with retention.
 
-use chatd_core::{
-    features::accounts::command::{Account, AccountChange},
-    message::Origin,
-    router,
-    session::Input,
-};
+use chatd_core::replication::router;
+use chatd_core::rpc::session::Origin;
+use chatd_core::schema::command::accounts::{Account, AccountChange};
+use chatd_core::session::Input;
 
 use super::{rest::SETTLES_MS, *};
 use crate::subscriber::{Connection, Subscriber, TWO_DEVICES, USERS, record::Record, user_id};

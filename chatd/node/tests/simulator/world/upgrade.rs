@@ -8,14 +8,13 @@
 use std::collections::BTreeMap;
 
 use chat_node::peers::Negotiated;
-use chatd_core::{
-    command::{self, Command, rules::Rules},
-    host::ShardStatus,
-    level::{Level, NodeLevel},
-    peer,
-    rows::family,
-    store::ReadRows as _,
-};
+use chatd_core::base::level::{Level, NodeLevel};
+use chatd_core::base::rules::Rules;
+use chatd_core::replication::store::ReadRows as _;
+use chatd_core::rpc::peer;
+use chatd_core::runtime::ShardStatus;
+use chatd_core::schema::command::{self, Command};
+use chatd_core::schema::rows::family;
 
 use super::*;
 use crate::{

@@ -8,20 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::peers::{Forwarded, InFlightRequests};
 use chat_proto::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId};
-use chatd_core::{
-    command::subscription::EventKind,
-    features::queues::{
-        command::{Endpoint, Replay, WebhookChange},
-        lane::Lane,
-        message::Batch,
-    },
-    message::Origin,
-    placement::map::ShardMap,
-    rows::{family, queue::QueuedEvent},
-    service::{Call, Query, Reply},
-    shard::{compaction, keys, settings},
-    store::Key,
-};
+use chatd_core::features::queues::lane::Lane;
+use chatd_core::replication::placement::map::ShardMap;
+use chatd_core::replication::store::Key;
+use chatd_core::rpc::service::queues::Batch;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::rpc::session::Origin;
+use chatd_core::schema::command::queues::{Endpoint, Replay, WebhookChange};
+use chatd_core::schema::rows::queue::QueuedEvent;
+use chatd_core::schema::rows::settings::current;
+use chatd_core::schema::rows::{family, keys, progress};
+use chatd_core::schema::settings::subscription::EventKind;
 
 use super::*;
 
@@ -143,7 +140,7 @@ impl Webhooks {
             let store = process
                 .worker(shard)
                 .and_then(|worker| worker.host().store(shard));
-            let current = store.and_then(|store| settings::current(store).ok().flatten());
+            let current = store.and_then(|store| current(store).ok().flatten());
             if current.is_some_and(|it| !it.webhooks.is_empty()) {
                 self.subscribed.insert((at, process.start, shard));
             }
@@ -368,16 +365,11 @@ fn is_expired(nodes: &[Process], map: &ShardMap, event: &QueuedEvent) -> bool {
     let mut stores = nodes.iter().flat_map(|node| {
         map.lineage(home).take(2).filter_map(|shard| {
             let store = node.worker(shard)?.host().store(shard)?;
-            (settings::current(store)
-                .ok()??
-                .map()
-                .shard_of(InboxKey(key.inbox))
-                == shard)
-                .then_some(store)
+            (current(store).ok()??.map().shard_of(InboxKey(key.inbox)) == shard).then_some(store)
         })
     });
     stores.any(|it| {
-        compaction::progress(it).is_ok_and(|it| it.expired_through > 0)
+        progress::progress(it).is_ok_and(|it| it.expired_through > 0)
             && matches!(it.shard().get(&key), Ok(None))
     })
 }

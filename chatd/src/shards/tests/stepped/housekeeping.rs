@@ -1,7 +1,7 @@
 //! Tests of how the WAL thread manages its space, and of what it does on a full disk.
 
 use chat_node::{message::Commit, preparer::Prepared, worker::COMMITS_IN_FLIGHT};
-use chatd_core::request::Read;
+use chatd_core::rpc::request::Read;
 
 use super::*;
 

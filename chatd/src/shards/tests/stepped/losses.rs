@@ -482,7 +482,7 @@ fn a_shard_whose_flush_cannot_read_older_segments_stops() {
     let disk = SimulatedDisk::new();
     let mut config = config_of(&disk, options(8), 16 << 20);
     config.cache_bytes = 0;
-    config.host.level = chatd_core::level::NodeLevel::new(chatd_core::level::Level(3));
+    config.host.level = chatd_core::base::level::NodeLevel::new(chatd_core::base::level::Level(3));
     let mut node = Stepped::of(parts_of(config), disk, 8, clock::now());
     let (ann, _) = node.attach("ann");
     let [_, bobs] = shards_of(&node, ["ann", "bob"]);

@@ -1,9 +1,7 @@
 //! Tests the bound on the bytes that wait for the shard threads.
 
-use chatd_core::{
-    command::outbox::Deliver,
-    message::{OutboxItem, ShardMessage, ShardPayload},
-};
+use chatd_core::rpc::between_shards::{OutboxItem, ShardMessage, ShardPayload};
+use chatd_core::schema::command::outbox::Deliver;
 
 use super::*;
 

@@ -9,15 +9,12 @@ use chat_tests::{
     skip::skipped,
 };
 use chat_wire::ids::{InboxKey, MsgId, ShardId, UserId};
-use chatd_core::{
-    features::ranking::{
-        activity::{OwnSend, sample},
-        command::{RankingMode, RankingModel},
-    },
-    rows::family,
-    shard::keys,
-    store::{Direction, GroupHead, Key, Range, ReadRows, Row, Unreadable},
-};
+use chatd_core::features::ranking::activity::{OwnSend, sample};
+use chatd_core::features::ranking::evaluation::evaluation;
+use chatd_core::features::ranking::model::{evaluate, learn, policy, untrained};
+use chatd_core::replication::store::{Direction, GroupHead, Key, Range, ReadRows, Row, Unreadable};
+use chatd_core::schema::command::ranking::RankingMode;
+use chatd_core::schema::rows::{family, keys};
 
 /// 2018-01-01 and 2018-09-01. Message ids begin in 2025, so times count from the former.
 const YEAR_S: u64 = 1_514_764_800;
@@ -102,9 +99,9 @@ fn the_model_reaches_its_mrr_after_a_pause_on_later_months_of_the_dataset() {
     if let Origin::Sample { why } = origin {
         return skipped("the_model_reaches_its_mrr_after_a_pause", &why);
     }
-    let mut model = RankingModel::untrained("corpus");
+    let mut model = untrained("corpus");
     model.set_mode(RankingMode::Shadow);
-    let policy = model.policy().unwrap();
+    let policy = policy(&model).unwrap();
     let (mut postings, mut last_s, mut tested) = (Postings::default(), HashMap::new(), Vec::new());
     let (mut second, mut counter) = (0, 0);
     let mut recent = VecDeque::<(usize, _, _)>::new();
@@ -131,14 +128,16 @@ fn the_model_reaches_its_mrr_after_a_pause_on_later_months_of_the_dataset() {
         };
         recent.push_back((number, send, found.clone()));
         if at_s < TEST_FROM_S {
-            model.learn(&found);
+            learn(&mut model, &found);
         } else {
             tested.push(found);
         }
     }
     model.buckets.clear();
-    tested.iter().for_each(|sample| model.evaluate(sample));
-    let evaluation = model.evaluation().unwrap();
+    tested
+        .iter()
+        .for_each(|sample| evaluate(&mut model, sample));
+    let evaluation = evaluation(&model).unwrap();
     println!(
         "trained on {} sends, tested on {}: {evaluation:?}",
         model.sends,

@@ -7,22 +7,16 @@ use chat_proto::{
     limits::ID_AHEAD_MS,
 };
 
-use crate::{
-    access::{Actor, Connect, authorize},
-    command::attach::Attach,
-    features::{accounts, presence},
-    rows::family,
-    shard::{
-        changes::Changes,
-        compaction,
-        effects::Answer,
-        erased_names,
-        keys::{self, Device, Head, Values as _},
-        number,
-        profile::open_inbox,
-        view::{Stepped, View, refuse, user},
-    },
-};
+use crate::access::{Actor, Connect, authorize};
+use crate::features::{accounts, presence};
+use crate::schema::command::attach::Attach;
+use crate::schema::rows::keys::{self, Device, Head, Values as _};
+use crate::schema::rows::{family, progress};
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::effects::Answer;
+use crate::shard::profile::open_inbox;
+use crate::shard::{compaction, erased_names, message_id};
 
 pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -> Stepped<()> {
     let user = user(attach.user)?;
@@ -98,7 +92,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
     changes.answer(
         permit,
         Answer::Attached {
-            highest_id: MsgId(last.msg_id).max(number::highest_ahead(shard, &head)),
+            highest_id: MsgId(last.msg_id).max(message_id::highest_ahead(shard, &head)),
             head: head.seq,
             cursor,
             oldest: find_oldest_seq(
@@ -130,7 +124,7 @@ fn find_oldest_seq(
             head,
         ))
     };
-    if compaction::progress(shard)?.expired_through == 0 {
+    if progress::progress(shard)?.expired_through == 0 {
         return Ok(head.oldest());
     }
     match resume_seq {
@@ -143,7 +137,7 @@ fn find_oldest_seq(
 /// breaks a tie.
 fn choose_eviction(
     shard: &View<'_>,
-    all: &crate::store::Range,
+    all: &crate::replication::store::Range,
     limit: usize,
     present: &[u64],
 ) -> Stepped<Option<DeviceId>> {

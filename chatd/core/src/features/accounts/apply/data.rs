@@ -10,16 +10,14 @@ use chat_proto::{
     limits::{ACCOUNT_DATA_DELETIONS, ACCOUNT_DATA_KEYS},
 };
 
-use crate::{
-    features::accounts::read::shown_datum,
-    rows::account::{DataHead, Datum, DatumOf, data_head_key, datum_key, datum_version_key},
-    shard::{
-        changes::Changes,
-        effects::{AccountNotice, Notice},
-        keys::{self, Values as _},
-        view::{Stepped, View, refuse},
-    },
+use crate::features::accounts::read::shown_datum;
+use crate::schema::rows::account::{
+    DataHead, Datum, DatumOf, data_head_key, datum_key, datum_version_key,
 };
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{AccountNotice, Notice};
 
 /// The most rows that one change checks. It is above 1, so that a backlog shrinks.
 const FORGOTTEN_PER_CHANGE: usize = 64;

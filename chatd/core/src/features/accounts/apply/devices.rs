@@ -8,20 +8,17 @@ use chat_proto::{
     limits::REVOKED_DEVICES,
 };
 
-use crate::{
-    command::attach::Attach,
-    features::{accounts::command::RevokeDevice, mls},
-    rows::{
-        account::{DeviceName, RevokedDevice, device_name_key, revoked_device_key},
-        family, queue,
-    },
-    shard::{
-        changes::Changes,
-        effects::{AccountNotice, Notice},
-        keys::{self, Values as _},
-        view::{Stepped, View, refuse},
-    },
+use crate::features::mls;
+use crate::schema::command::accounts::RevokeDevice;
+use crate::schema::command::attach::Attach;
+use crate::schema::rows::account::{
+    DeviceName, RevokedDevice, device_name_key, revoked_device_key,
 };
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::{family, queue};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{AccountNotice, Notice};
 
 /// Stores the name that a device gives itself when it attaches.
 pub(crate) fn name(attach: &Attach, changes: &mut Changes) {

@@ -2,19 +2,13 @@
 
 use chat_proto::{frame, ids::UserId};
 
-use crate::{
-    access::{Actor, UseRight, authorize},
-    features::accounts::read::shown_profile,
-    rows::{
-        account::{ProfileFields, profile_fields_key},
-        policy::Right,
-    },
-    shard::{
-        changes::Changes,
-        keys::{Profile, Values as _},
-        view::{Stepped, View},
-    },
-};
+use crate::access::{Actor, UseRight, authorize};
+use crate::features::accounts::read::shown_profile;
+use crate::schema::rows::account::{ProfileFields, profile_fields_key};
+use crate::schema::rows::keys::{Profile, Values as _};
+use crate::schema::rows::policy::Right;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
 
 /// Stores the fields that are present. The version rises only if one of them changes.
 pub(crate) fn set(

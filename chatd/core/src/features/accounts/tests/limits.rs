@@ -7,19 +7,15 @@ use chat_proto::{
     limits::{ACCOUNT_DATA_KEYS, CREATED_GROUPS, REVOKED_DEVICES},
 };
 
-use crate::{
-    features::accounts::{
-        command::{Account, AccountChange, RevokeDevice},
-        read,
-    },
-    fixtures::{
-        simulated::{Node, requests::create_group, users::User},
-        world::{World, person},
-    },
-    rows::family,
-    shard::keys::{self, Head},
-    store::ReadRows as _,
-};
+use crate::features::accounts::read;
+use crate::replication::store::ReadRows as _;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::create_group;
+use crate::runtime::fixtures::simulated::users::User;
+use crate::runtime::fixtures::world::{World, person};
+use crate::schema::command::accounts::{Account, AccountChange, RevokeDevice};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Head};
 
 fn change(world: &mut World, change: AccountChange) {
     let ann = person("ann");
@@ -102,7 +98,7 @@ fn a_user_at_the_limit_creates_no_group_but_can_repeat_the_last_creation() {
         .into();
         store.overwrite([(
             keys::head(ann.key()),
-            crate::store::Row { header, body: None },
+            crate::replication::store::Row { header, body: None },
         )]);
         store
     });

@@ -8,10 +8,8 @@ use chat_proto::{
 };
 
 use super::{devices, revoke};
-use crate::fixtures::simulated::{
-    Node,
-    requests::{ask, connect, shown, subscribe},
-};
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::{ask, connect, shown, subscribe};
 
 fn connect_read_only(node: &mut Node, device: u64) -> SessionId {
     let session = node.open(Encoding::Proto);

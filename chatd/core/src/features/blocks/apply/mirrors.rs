@@ -2,20 +2,14 @@
 
 use chat_proto::ids::UserId;
 
-use crate::{
-    command::outbox::Effect,
-    features::blocks::command::Block,
-    rows::{
-        block::{BLOCKED_BY, BLOCKS, key},
-        family,
-    },
-    shard::{
-        changes::Changes,
-        keys::{self, values::Named},
-        outbox::Outboxes,
-        view::{Stepped, View},
-    },
-};
+use crate::schema::command::blocks::Block;
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::block::{BLOCKED_BY, BLOCKS, key};
+use crate::schema::rows::keys::values::Named;
+use crate::schema::rows::{family, keys};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::outbox::Outboxes;
 
 /// The rows that an erasure reads at once.
 const PAGE: usize = 256;

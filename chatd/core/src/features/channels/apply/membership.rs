@@ -7,17 +7,14 @@ use chat_proto::{
     ids::{GroupId, UserId},
 };
 
-use crate::{
-    conversation::channel::{MembersSeq, Membership, members_applied_key, membership_key},
-    features::groups::{apply::roster::fan_out, command::GroupChanged},
-    shard::{
-        changes::Changes,
-        effects::{ChannelNotice, Notice},
-        keys::{self, Conversation, Values as _},
-        profile::{names, open_inbox},
-        view::{Stepped, View},
-    },
-};
+use crate::features::groups::apply::roster::fan_out;
+use crate::schema::command::groups::GroupChanged;
+use crate::schema::rows::channel::{MembersSeq, Membership, members_applied_key, membership_key};
+use crate::schema::rows::keys::{self, Conversation, Values as _};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{ChannelNotice, Notice};
+use crate::shard::profile::{names, open_inbox};
 
 /// Adds and removes members, and writes the event into their inboxes only.
 pub(crate) fn change(

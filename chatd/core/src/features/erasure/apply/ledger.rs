@@ -2,18 +2,14 @@
 
 use chat_proto::error::Code;
 
-use crate::{
-    features::erasure::command::{Erasure, RoundReport},
-    rows::{
-        erasure::{self, LEDGER, OPEN, PAGE, RECORD, ROUND_END, RoundEnd, ledger_key},
-        family::ERASURE,
-    },
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        view::{Stepped, View, refuse, user},
-    },
+use crate::schema::command::erasure::{Erasure, RoundReport};
+use crate::schema::rows::erasure::{
+    self, LEDGER, OPEN, PAGE, RECORD, ROUND_END, RoundEnd, ledger_key,
 };
+use crate::schema::rows::family::ERASURE;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::changes::Changes;
 
 /// The most sentences of a report that are stored, and the bytes of each.
 const WAITING: usize = 10;

@@ -12,31 +12,24 @@ mod reports;
 use chat_proto::ids::{ClientId, ConversationId, MsgId};
 
 use super::*;
-use crate::{
-    command::{
-        compaction::{Expire, Merge, RunName},
-        marks::Marks,
-        rules::Rules,
-        settings::Settings,
-        subscription::EventKind,
-    },
-    features::{
-        accounts::command::{Account, AccountChange},
-        blocks::command::Block,
-        groups,
-        messages::{self, command::Send},
-        mls::command::MlsOp,
-        queues::command::{Endpoint, WebhookChange},
-    },
-    fixtures::{
-        simulated::users::described,
-        world::{member, remote},
-    },
-    level::Level,
-    rows::{self, Expiry, family},
-    service,
-    store::Write,
-};
+use crate::base::level::Level;
+use crate::base::rules::Rules;
+use crate::features::messages;
+use crate::replication::store::Write;
+use crate::rpc::service;
+use crate::runtime::fixtures::simulated::users::described;
+use crate::runtime::fixtures::world::{member, remote};
+use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::command::blocks::Block;
+use crate::schema::command::compaction::{Expire, Merge, RunName};
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::marks::Marks;
+use crate::schema::command::messages::Send;
+use crate::schema::command::mls::MlsOp;
+use crate::schema::command::queues::{Endpoint, WebhookChange};
+use crate::schema::rows::{self, Expiry, family};
+use crate::schema::settings::Settings;
+use crate::schema::settings::subscription::EventKind;
 
 /// The result of a scenario at the levels 3 and 4. Level 5 must agree with 4.
 fn at_both_levels<T: PartialEq + std::fmt::Debug>(scenario: impl Fn(&Shards) -> T) -> [T; 2] {
@@ -183,7 +176,7 @@ impl Shards {
     fn create_encrypted(&self, owner: &Person, other: &Person, name: &str) -> GroupId {
         let mut world = self.world();
         let id = world.id();
-        let op = groups::command::GroupOp {
+        let op = GroupOp {
             name: name.into(),
             members: vec![member(other, frame::Role::Member)],
             mls: Some(MlsOp {

@@ -3,19 +3,15 @@
 use chat_proto::ids::{NodeId, SessionId};
 
 use super::*;
-use crate::{
-    command::subscription::EventKind,
-    features::{
-        erasure::command::EraseStep,
-        operations::request::{build_fallback, route},
-        queues::command::{Endpoint, WebhookChange},
-    },
-    fixtures::world::one_per_shard,
-    message::Origin,
-    request::{Request, ToShard},
-    rows::family,
-    shard::redaction::may_stay,
-};
+use crate::rpc::request::operation::{build_fallback, route};
+use crate::rpc::request::{Request, ToShard};
+use crate::rpc::session::Origin;
+use crate::runtime::fixtures::world::one_per_shard;
+use crate::schema::command::erasure::EraseStep;
+use crate::schema::command::queues::{Endpoint, WebhookChange};
+use crate::schema::rows::family;
+use crate::schema::settings::subscription::EventKind;
+use crate::shard::redaction::may_stay;
 
 fn one_shard() -> (Shards, [Person; 2]) {
     (Shards(RefCell::new(World::new(1))), one_per_shard())

@@ -7,23 +7,17 @@ use chat_proto::{
 };
 
 use super::*;
-use crate::{
-    access::relations,
-    conversation::group,
-    features::{
-        blocks::command::Block,
-        erasure::{
-            command::{EraseStep, Erasure, Rewrite},
-            message::{Found, Query},
-            procedure::{read, step},
-        },
-        media::command::{MediaChange, MediaReservation, MediaStep},
-        read_inbox,
-    },
-    request::Read,
-    rows::erasure::Reopen,
-    shard::view::answer_of,
-};
+use crate::access::relations;
+use crate::features::erasure::procedure::{read, step};
+use crate::rpc::request::Read;
+use crate::rpc::service::erasure::{Found, Query};
+use crate::runtime::dispatch::reads::read_inbox;
+use crate::schema::command::blocks::Block;
+use crate::schema::command::erasure::{EraseStep, Erasure, Rewrite};
+use crate::schema::command::media::{MediaChange, MediaReservation, MediaStep};
+use crate::schema::rows::erasure::Reopen;
+use crate::schema::rows::group;
+use crate::schema::view::answer_of;
 
 fn is_closed(shards: &Shards, shard: ShardId, who: &Person) -> bool {
     relations::is_closed(&shards.world().stores[&shard], who.user().key()).unwrap()
@@ -190,7 +184,7 @@ fn an_erasure_is_not_removed_before_the_one_that_took_over() {
 fn a_group_that_adds_the_user_during_the_last_step_is_left_at_the_next_erasure() {
     let (shards, alice, home) = with_alice();
     // Later rules refuse that addition, because the name is vacant.
-    shards.world().rules = crate::command::rules::Rules::Three;
+    shards.world().rules = crate::base::rules::Rules::Three;
     let bob = person("bob");
     let mut groups = std::iter::repeat_with(|| shards.world().create(&bob, &[]));
     let group = groups.find(|it| shards.home(it.key()) != home).unwrap();

@@ -9,18 +9,15 @@ use chat_proto::{
     ids::{GroupId, MsgId, UserId},
 };
 
-use crate::{
-    access::{Actor, Home, InGroup, Permit, authorize, relations},
-    conversation::group::{Group, group_key},
-    features::{groups::command::GroupOp, messages::request::first_u64},
-    rows::directory::{self, Data},
-    shard::{
-        changes::Changes,
-        keys::{Avatar, Values as _},
-        listing::list_entry,
-        view::{Stepped, View, refuse},
-    },
-};
+use crate::access::{Actor, Home, InGroup, Permit, authorize, relations};
+use crate::features::messages::request::first_u64;
+use crate::schema::command::groups::GroupOp;
+use crate::schema::rows::directory::{self, Data};
+use crate::schema::rows::group::{Group, group_key};
+use crate::schema::rows::keys::{Avatar, Values as _};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::listing::list_entry;
 
 /// The creator and the members that a creation names.
 fn named_members(op: &GroupOp) -> BTreeSet<u64> {

@@ -8,22 +8,17 @@ use chat_proto::{
     ids::{GroupId, ShardId},
 };
 
-use crate::{
-    command::outbox::Effect,
-    conversation::{departures, group::Group},
-    features::groups::command::GroupOp,
-    rows::{
-        family,
-        moderation::{DeletedGroup, deleted_key},
-    },
-    shard::{
-        changes::Changes,
-        keys::{self, Values},
-        outbox::Outboxes,
-        purge,
-        view::{Stepped, View},
-    },
-};
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::family;
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys::{self, Values};
+use crate::schema::rows::moderation::{DeletedGroup, deleted_key};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::departures;
+use crate::shard::outbox::Outboxes;
+use crate::shard::purge;
 
 /// Opens the outboxes of a change of a group. If that change begins a deletion, the events up to `through` are
 /// hidden here, at the `destinations` and at the shards of former members.

@@ -7,33 +7,24 @@ use chat_proto::{
     ids::{GroupId, MsgId, ShardId, UserId},
 };
 
-use crate::{
-    access::{Actor, Home, Post, authorize, relations},
-    command::outbox::Effect,
-    conversation::{
-        channel_index,
-        fact::{Change, Fact, Outcome},
-        group::{self, Group, GroupHead},
-        log::Target,
-    },
-    features::{
-        groups::{apply, command::GroupMessage},
-        messages::{
-            apply::{build_answer, check_new_message, parse_sender},
-            command::Send,
-        },
-        permissions,
-    },
-    plant::is_planted,
-    shard::{
-        changes::Changes,
-        dedup::{self, Attempt},
-        effects::Answer,
-        keys::{Answered, Values as _},
-        outbox::Outboxes,
-        view::{Stepped, View},
-    },
-};
+use crate::access::{Actor, Home, Post, authorize, relations};
+use crate::base::plant::is_planted;
+use crate::features::groups::apply;
+use crate::features::messages::apply::{build_answer, check_new_message, parse_sender};
+use crate::features::permissions;
+use crate::schema::command::groups::GroupMessage;
+use crate::schema::command::messages::Send;
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::group::{self, Group, GroupHead};
+use crate::schema::rows::keys::{Answered, Values as _};
+use crate::schema::rows::log::Target;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::channel_index;
+use crate::shard::dedup::{self, Attempt};
+use crate::shard::effects::Answer;
+use crate::shard::fact::{Change, Fact, Outcome};
+use crate::shard::outbox::Outboxes;
 
 pub(crate) fn send(
     shard: &View<'_>,

@@ -11,24 +11,19 @@ use chat_proto::{
     ids::{GroupId, InboxKey, ShardId, UserId},
 };
 
-use super::{roster::group_change, shards::shards_of};
-use crate::{
-    access::masks,
-    command::outbox::Effect,
-    conversation::{
-        group::{self, Group, GroupHead, Member},
-        roster::{decode_user, page_range},
-    },
-    features::groups::command::{CompleteList, GroupChanged},
-    rows::{erasure::load_erased, family},
-    shard::{
-        changes::Changes,
-        keys,
-        outbox::Outboxes,
-        view::{Stepped, View},
-    },
-    store::Range,
-};
+use super::roster::group_change;
+use super::shards::shards_of;
+use crate::access::masks;
+use crate::replication::store::Range;
+use crate::schema::command::groups::{CompleteList, GroupChanged};
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::group::{self, Group, GroupHead, Member};
+use crate::schema::rows::{family, keys};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::roster::{decode_user, page_range};
+use crate::shard::outbox::Outboxes;
 
 /// So many members with the longest names fit into one outbox entry.
 const MEMBERS_PER_ENTRY: usize = 16;

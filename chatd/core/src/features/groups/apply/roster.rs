@@ -15,26 +15,18 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use crate::{
-    access::relations,
-    conversation::{
-        group::{self, Roster},
-        inbox,
-        roster::read_members,
-    },
-    features::{
-        groups::command::{GroupChanged, GroupMessage},
-        mls,
-    },
-    rows::moderation::{DeletedGroup, deleted_key},
-    shard::{
-        changes::Changes,
-        effects::Notice,
-        keys::{self, Conversation, Head, Values as _},
-        profile::{names, open_inbox},
-        view::{Stepped, View},
-    },
-};
+use crate::access::relations;
+use crate::features::mls;
+use crate::schema::command::groups::{GroupChanged, GroupMessage};
+use crate::schema::rows::group::{self, Roster};
+use crate::schema::rows::keys::{self, Conversation, Head, Values as _};
+use crate::schema::rows::moderation::{DeletedGroup, deleted_key};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::inbox;
+use crate::shard::conversation::roster::read_members;
+use crate::shard::effects::Notice;
+use crate::shard::profile::{names, open_inbox};
 
 /// Adds who joins, tells all, removes who goes: in this order.
 pub(crate) fn group_change(

@@ -21,23 +21,17 @@ use chat_proto::{
     limits::CHANNEL_MEMBERS,
 };
 
-use crate::{
-    access::{
-        Actor, Admit, ChangeGroup, GroupAccess, Home, InGroup, Permit, UseRight, authorize,
-        relations,
-    },
-    conversation::group::{self, Group, Member},
-    features::{
-        groups::command::{self, GroupOp},
-        permissions,
-    },
-    rows::{erasure::load_erased, policy::Right},
-    shard::{
-        keys::{Avatar, Values as _},
-        profile::names,
-        view::{Stepped, View, refuse, user},
-    },
+use crate::access::{
+    Actor, Admit, ChangeGroup, GroupAccess, Home, InGroup, Permit, UseRight, authorize, relations,
 };
+use crate::features::permissions;
+use crate::schema::command::groups::{GroupOp, imported_id_of};
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::group::{self, Group, Member};
+use crate::schema::rows::keys::{Avatar, Values as _};
+use crate::schema::rows::policy::Right;
+use crate::schema::view::{Stepped, View, refuse, user};
+use crate::shard::profile::names;
 
 /// A requested group operation with its context.
 #[derive(Debug)]
@@ -233,7 +227,7 @@ fn add(found: &GroupRequest<'_>, mut plan: Plan) -> Stepped<Plan> {
             .shard
             .load(&group::head_key(found.group))?
             .unwrap_or_default();
-        if command::imported_id_of(found.op, &head).is_none() {
+        if imported_id_of(found.op, &head).is_none() {
             return Ok(Plan { idle: true, ..plan });
         }
     }

@@ -12,20 +12,15 @@ use chat_proto::{
 use prost::Message as _;
 
 use super::rules::Plan;
-use crate::{
-    access::masks,
-    conversation::{
-        channel::members_sent_key,
-        group::{self, Group},
-    },
-    rows::{division::descendants, family},
-    shard::{
-        changes::Changes,
-        keys::{self, MAX_VALUE_BYTES},
-        outbox,
-        view::{Stepped, View, refuse},
-    },
-};
+use crate::access::masks;
+use crate::schema::rows::channel::members_sent_key;
+use crate::schema::rows::division::descendants;
+use crate::schema::rows::family;
+use crate::schema::rows::group::{self, Group};
+use crate::schema::rows::keys::{self, MAX_VALUE_BYTES};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::outbox;
 
 /// Where a group's members live, and at least how many.
 pub(crate) fn shards_of(row: &Group) -> Stepped<BTreeMap<ShardId, u32>> {

@@ -2,14 +2,10 @@ use chat_proto::frame::group_change;
 use prost::Message as _;
 
 use super::*;
-use crate::{
-    command::{
-        compaction::{Expire, LowWaterMark},
-        rules::Rules,
-    },
-    features::groups,
-    fixtures::world::{World, conversation as conversation_of, person},
-};
+use crate::base::rules::Rules;
+use crate::runtime::fixtures::world::{World, conversation as conversation_of, person};
+use crate::schema::command::compaction::{Expire, LowWaterMark};
+use crate::schema::command::groups::GroupOp;
 
 fn list(world: &World, who: &str, cursor: &Bytes, limit: usize) -> frame::ConversationsPage {
     let user = person(who).user();
@@ -81,7 +77,7 @@ fn conversations_come_newest_first_with_names_and_unread_counts() {
     assert_eq!(carols.conversations[0].name, "bob");
     // A renamed group is shown so.
     let id = world.id();
-    let rename = groups::command::GroupOp {
+    let rename = GroupOp {
         name: "renamed".into(),
         ..world.op_command(&alice, group, id, group_change::Kind::Renamed)
     };
@@ -104,14 +100,15 @@ fn changes_of_a_group_do_not_count_as_unread_messages() {
         let (alice, bob) = (person("alice"), person("bob"));
         let group = world.create(&alice, &[&bob]);
         world.ts_ms += 10;
-        let message = crate::fixtures::world::sent(world.send_group(&alice, group, "hi")).msg_id;
+        let message =
+            crate::runtime::fixtures::world::sent(world.send_group(&alice, group, "hi")).msg_id;
         world.ts_ms += 10;
         let id = world.id();
-        let rename = groups::command::GroupOp {
+        let rename = GroupOp {
             name: "renamed".into(),
             ..world.op_command(&alice, group, id, group_change::Kind::Renamed)
         };
-        let renamed = crate::fixtures::world::group_state(world.commit_op(&rename)).msg_id;
+        let renamed = crate::runtime::fixtures::world::group_state(world.commit_op(&rename)).msg_id;
         world.settle();
         let page = list(&world, "bob", &Bytes::new(), 10);
         assert_eq!(names(&page), [("renamed", unread)]);
@@ -178,7 +175,7 @@ fn a_cursor_of_something_else_is_refused() {
         |_| 2,
     );
     assert_eq!(
-        crate::shard::view::answer_of(answer)
+        crate::schema::view::answer_of(answer)
             .unwrap()
             .unwrap_err()
             .code,
@@ -242,10 +239,8 @@ fn a_group_whose_events_have_expired_stays_listed_for_its_members() {
 /// The posting of a deletion is newer than that of its message, so retention removes it later.
 #[test]
 fn the_deletion_of_an_expired_message_is_not_subtracted_from_the_unread_count() {
-    use crate::{
-        conversation::action::{Action, Verb},
-        features::operations::command::Operation,
-    };
+    use crate::schema::command::operations::Operation;
+    use crate::schema::rows::action::{Action, Verb};
     let mut world = World::new(1);
     let (ann, bob) = (person("ann"), person("bob"));
     let ids = [(); 3].map(|()| world.send(&ann, &bob, "x").msg_id);
@@ -268,6 +263,9 @@ fn the_deletion_of_an_expired_message_is_not_subtracted_from_the_unread_count() 
     }
     assert_eq!(names(&list(&world, "bob", &Bytes::new(), 5)), [("ann", 1)]);
     let key = keys::posting(inbox, family::INCOMING, ann.user().into(), MsgId(ids[0]));
-    world.write(shard, vec![crate::store::Write { key, value: None }]);
+    world.write(
+        shard,
+        vec![crate::replication::store::Write { key, value: None }],
+    );
     assert_eq!(names(&list(&world, "bob", &Bytes::new(), 5)), [("ann", 1)]);
 }

@@ -19,22 +19,14 @@ use chat_proto::{
     limits::{ENCRYPTED_GROUP_DEVICES, ENCRYPTION_DEVICES},
 };
 
-use crate::{
-    access::{
-        encryption::{refuse_epoch, refuse_unencrypted},
-        relations,
-    },
-    conversation::group::Group,
-    features::mls::{
-        command::MlsOp,
-        rows::{self, MemberDevices},
-    },
-    shard::{
-        changes::Changes,
-        keys,
-        view::{Stepped, View, refuse},
-    },
-};
+use crate::access::encryption::{refuse_epoch, refuse_unencrypted};
+use crate::access::relations;
+use crate::features::mls::rows::{self, MemberDevices};
+use crate::schema::command::mls::MlsOp;
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys;
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
 
 /// An operation on a group, with the change of members that it makes.
 pub(crate) struct Operation<'a> {

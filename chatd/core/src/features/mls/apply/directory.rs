@@ -10,20 +10,14 @@ use chat_proto::{
     ids::{GroupId, ShardId, UserId},
 };
 
-use crate::{
-    command::outbox::Effect,
-    features::mls::{
-        command::DeviceList,
-        rows::{self, Directory, encrypted_group},
-    },
-    rows::family::ENCRYPTED_GROUP,
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        outbox::Outboxes,
-        view::{Stepped, View},
-    },
-};
+use crate::features::mls::rows::{self, Directory, encrypted_group};
+use crate::schema::command::mls::DeviceList;
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::family::ENCRYPTED_GROUP;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::outbox::Outboxes;
 
 /// The most groups that one outbox entry names, with 8 bytes each.
 const GROUPS_PER_ENTRY: usize = 128;

@@ -9,18 +9,14 @@ use chat_proto::{
 };
 
 use super::directory;
-use crate::{
-    access::relations,
-    features::mls::{
-        command::{ClaimKeyPackages, ListedDevice, PutKeyPackages},
-        rows::{self, Directory, KeyPackage, KeyPackageHead, key_package, key_package_head},
-    },
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        view::{Stepped, Stop, View, refuse},
-    },
+use crate::access::relations;
+use crate::features::mls::rows::{
+    self, Directory, KeyPackage, KeyPackageHead, key_package, key_package_head,
 };
+use crate::schema::command::mls::{ClaimKeyPackages, ListedDevice, PutKeyPackages};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::view::{Stepped, Stop, View, refuse};
+use crate::shard::changes::Changes;
 
 /// The claims per device whose retries get the same package. An older retry takes another one.
 const REMEMBERED_CLAIMS: usize = 32;

@@ -3,19 +3,13 @@
 
 use chat_proto::ids::{GroupId, UserId};
 
-use crate::{
-    access::{masks, relations},
-    conversation::group::{self, Group},
-    features::mls::{
-        command::DeviceList,
-        rows::{MemberDevices, member_devices},
-    },
-    shard::{
-        changes::Changes,
-        keys::Values as _,
-        view::{Stepped, View},
-    },
-};
+use crate::access::{masks, relations};
+use crate::features::mls::rows::{MemberDevices, member_devices};
+use crate::schema::command::mls::DeviceList;
+use crate::schema::rows::group::{self, Group};
+use crate::schema::rows::keys::Values as _;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
 
 /// Applies a member's device list to each of its groups, and flags those that need a commit.
 pub(crate) fn list_arrives(

@@ -1,7 +1,7 @@
 //! Tests lists that exceed one outbox entry, and commits that contradict themselves.
 
 use super::*;
-use crate::command::settings::Settings;
+use crate::schema::settings::Settings;
 
 #[test]
 fn a_revocation_reaches_more_groups_than_one_entry_names() {

@@ -8,35 +8,26 @@ use chat_proto::{
     limits::OPEN_REPORTS,
 };
 
-use crate::{
-    access::{
-        Actor, ChangeMessage, Home, InGroup, UseInbox, authorize, masks, no_such_message, sanctions,
-    },
-    command::{
-        outbox::Effect,
-        report::{Report, Seen},
-        subscription::{EventKind, Subscription},
-    },
-    conversation::{action::Verb, received},
-    features::{
-        media::command::{FileReport, find_address},
-        moderation::command::Resolve,
-        queues,
-    },
-    rows::{
-        moderation::{ReportCount, Reported, report_count_key, report_key},
-        queue::QueuedEvent,
-    },
-    service::Reply,
-    shard::{
-        changes::Changes,
-        effects::Answer,
-        keys::Values as _,
-        outbox::Outboxes,
-        purge,
-        view::{Stepped, View, answer_of, refuse, user},
-    },
+use crate::access::{
+    Actor, ChangeMessage, Home, InGroup, UseInbox, authorize, masks, no_such_message, sanctions,
 };
+use crate::features::queues;
+use crate::rpc::service::Reply;
+use crate::schema::command::media::{FileReport, find_address};
+use crate::schema::command::moderation::Resolve;
+use crate::schema::command::outbox::Effect;
+use crate::schema::command::report::{Report, Seen};
+use crate::schema::rows::action::Verb;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::moderation::{ReportCount, Reported, report_count_key, report_key};
+use crate::schema::rows::queue::QueuedEvent;
+use crate::schema::settings::subscription::{EventKind, Subscription};
+use crate::schema::view::{Stepped, View, answer_of, refuse, user};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::received;
+use crate::shard::effects::Answer;
+use crate::shard::outbox::Outboxes;
+use crate::shard::purge;
 
 /// Applies a Report command. While the report is unresolved, repeating it adds at most a version of the message.
 pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -> Stepped<()> {

@@ -7,24 +7,18 @@ use chat_proto::{
     limits::GROUP_SANCTIONS,
 };
 
-use crate::{
-    access::{masks, relations, sanctions},
-    command::sanction::SanctionChange,
-    conversation::group::{self, Group, Member},
-    rows::{
-        directory::{self, List},
-        erasure::load_erased,
-        family,
-        moderation::{GroupSanction, sanction_key},
-    },
-    shard::{
-        changes::Changes,
-        effects::{AccountNotice, Notice},
-        keys::{self, Profile, Values as _},
-        view::{Stepped, View, refuse},
-    },
-    store::{Key, Range},
-};
+use crate::access::{masks, relations, sanctions};
+use crate::replication::store::{Key, Range};
+use crate::schema::command::sanction::SanctionChange;
+use crate::schema::rows::directory::{self, List};
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::family;
+use crate::schema::rows::group::{self, Group, Member};
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::rows::moderation::{GroupSanction, sanction_key};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{AccountNotice, Notice};
 
 /// The rows that one request reads in search of sanctions that have ended.
 const SWEPT_ROWS: usize = 128;

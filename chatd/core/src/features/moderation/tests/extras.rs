@@ -3,10 +3,8 @@
 use chat_proto::limits::{AVATAR_URL_BYTES, MESSAGE_FIELDS_BYTES, NAME_BYTES};
 
 use super::*;
-use crate::{
-    fixtures::simulated::requests::{create_group, group_state},
-    level::NodeLevel,
-};
+use crate::base::level::NodeLevel;
+use crate::runtime::fixtures::simulated::requests::{create_group, group_state};
 
 fn with_extras(kind: Kind, fields: &str, urls: &[&str]) -> frame::Content {
     let extras = frame::Extras {

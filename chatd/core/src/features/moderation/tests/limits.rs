@@ -8,15 +8,14 @@ use chat_proto::{
 };
 
 use super::*;
-use crate::{
-    command::report::Report,
-    features::{
-        groups::command::GroupOp, messages::command::Send, mls::command::MlsOp, moderation::read,
-    },
-    fixtures::world::{World, group_state, member, message, person, sent},
-    rows::family,
-    shard::effects::{Answer, Effects},
-};
+use crate::features::moderation::read;
+use crate::runtime::fixtures::world::{World, group_state, member, message, person, sent};
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::messages::Send;
+use crate::schema::command::mls::MlsOp;
+use crate::schema::command::report::Report;
+use crate::schema::rows::family;
+use crate::shard::effects::{Answer, Effects};
 
 fn code(effects: Effects) -> Result<(), Code> {
     match effects.answer {

@@ -5,13 +5,9 @@ use prost::Message as _;
 use prost_types::{FileDescriptorSet, field_descriptor_proto::Type};
 
 use super::*;
-use crate::{
-    features::{
-        operations::request::is_text,
-        permissions::command::{PolicyChange, home_of},
-    },
-    rows::policy::Right,
-};
+use crate::features::operations::request::is_text;
+use crate::schema::command::permissions::{PolicyChange, home_of};
+use crate::schema::rows::policy::Right;
 
 /// Each such field, and a request that has `rude` in it. `cnVkZQ==` is that word in base64.
 const PUBLIC: [(&str, &str); 21] = [
@@ -326,7 +322,7 @@ fn moderation_follows_its_permission_and_by_default_a_backend_that_runs_the_grou
 
 #[test]
 fn a_session_from_before_the_finalization_applies_the_new_rules() {
-    let level = crate::level::NodeLevel::new(Level(4));
+    let level = crate::base::level::NodeLevel::new(Level(4));
     let node = &mut Node::with(2, 5, |host, _| host.level = level.clone());
     let ann = User::attach(node, "ann", 1);
     in_app(node, "ann", terms(false, 0));

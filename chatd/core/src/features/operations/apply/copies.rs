@@ -8,27 +8,21 @@ use chat_proto::{
     ids::{ConversationId, MsgId, UserId},
 };
 
-use crate::{
-    access::relations,
-    conversation::{
-        action::Verb,
-        fact::{Fact, Outcome},
-        group::load_join_id,
-        inbox,
-        log::{Log, Target},
-        overlay::Overlay,
-        received,
-    },
-    features::operations::command::OperationCopy,
-    rows::family,
-    shard::{
-        changes::Changes,
-        effects::{NewEvent, Notice},
-        keys::{self, Head, Values as _},
-        purge,
-        view::{Stepped, View},
-    },
-};
+use super::overlay::{fold_action, load_overlay, record_edit};
+use crate::access::relations;
+use crate::schema::command::operations::OperationCopy;
+use crate::schema::rows::action::Verb;
+use crate::schema::rows::family;
+use crate::schema::rows::group::load_join_id;
+use crate::schema::rows::keys::{self, Head, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::{inbox, received};
+use crate::shard::effects::{NewEvent, Notice};
+use crate::shard::fact::{Fact, Outcome};
+use crate::shard::purge;
 
 /// Applies the copy of an operation on a direct message to the author's inbox.
 pub(crate) fn to_author(
@@ -100,7 +94,7 @@ pub(crate) fn to_inbox(
     let trusts_overlay = conversation.group().is_none()
         || !action.verb().adds_content()
         || !shard.context.rules.has_permissions();
-    let mut overlay = match Overlay::load(shard, &target)? {
+    let mut overlay = match load_overlay(shard, &target)? {
         Some(overlay) if trusts_overlay => overlay,
         stored if has_message()? => stored.unwrap_or_default(),
         // Any other member who joined after the message must not read its edits.
@@ -130,8 +124,15 @@ pub(crate) fn to_inbox(
     }
     if overlay.hidden {
         // The owner gets no event, but this overlay may decide which operations the message takes.
-        if overlay.fold(shard, &target, action, head.seq, changes)? {
-            overlay.record_edit(shard, &target, action, MsgId(copy.msg_id), changes);
+        if fold_action(&mut overlay, shard, &target, action, head.seq, changes)? {
+            record_edit(
+                &mut overlay,
+                shard,
+                &target,
+                action,
+                MsgId(copy.msg_id),
+                changes,
+            );
             changes.record(fact(Outcome::Withheld));
         }
         return Ok(());
@@ -141,10 +142,17 @@ pub(crate) fn to_inbox(
         return Ok(());
     };
     let was_withdrawn = overlay.is_withdrawn();
-    if !overlay.fold(shard, &target, action, seq, changes)? {
+    if !fold_action(&mut overlay, shard, &target, action, seq, changes)? {
         return Ok(());
     }
-    overlay.record_edit(shard, &target, action, MsgId(copy.msg_id), changes);
+    record_edit(
+        &mut overlay,
+        shard,
+        &target,
+        action,
+        MsgId(copy.msg_id),
+        changes,
+    );
     if is_incoming
         && overlay.is_withdrawn()
         && !was_withdrawn
@@ -178,7 +186,7 @@ pub(crate) fn hide_unstored(
         MsgId(copy.action.target),
     );
     let overlay = match shard.context.rules.removes_reactions() {
-        true => Overlay::load(shard, &target)?,
+        true => load_overlay(shard, &target)?,
         false => shard.load(&target.key())?,
     };
     let mut overlay = overlay.unwrap_or_default();
@@ -187,7 +195,7 @@ pub(crate) fn hide_unstored(
         changes.notice(Notice::Undeliverable { user: owner });
         return Ok(false);
     };
-    let is_new = overlay.fold(shard, &target, &copy.action, seq, changes)?;
+    let is_new = fold_action(&mut overlay, shard, &target, &copy.action, seq, changes)?;
     if is_new {
         changes.record(Fact::of_operation(
             &copy.action,

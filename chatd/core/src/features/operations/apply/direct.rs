@@ -3,27 +3,20 @@
 
 use chat_proto::ids::{MsgId, UserId};
 
-use super::{Committed, assign_id, copies, may_have_expired, no_such_message};
-use crate::{
-    access::{ChangeMessage, Permit, authorize, relations},
-    command::outbox::Effect,
-    conversation::{
-        inbox,
-        log::{Log, Target},
-        overlay::Overlay,
-    },
-    features::operations::{
-        command::{Operation, OperationCopy},
-        direction::is_undecided,
-    },
-    rows::family,
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        outbox::Outboxes,
-        view::{Stepped, View, user},
-    },
-};
+use super::overlay::{check_action, load_overlay};
+use super::{Committed, assign_id, copies, may_have_expired};
+use crate::access::{ChangeMessage, Permit, authorize, no_such_message, relations};
+use crate::rpc::request::operation::is_undecided;
+use crate::schema::command::operations::{Operation, OperationCopy};
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::overlay::Overlay;
+use crate::schema::view::{Stepped, View, user};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::inbox;
+use crate::shard::outbox::Outboxes;
 
 pub(crate) fn commit(
     shard: &View<'_>,
@@ -69,7 +62,7 @@ pub(crate) fn commit(
         has_privacy: shard.context.rules.has_privacy(),
     };
     let (permit, ()) = authorize(shard, super::actor_of(op), action, author)?;
-    overlay.admit(&op.action)?;
+    check_action(&overlay, &op.action)?;
     let committed = assign_id(shard, op, changes)?;
     let copy = OperationCopy {
         is_unchecked,
@@ -118,7 +111,7 @@ fn received(
         return Ok(None);
     }
     let target = Target::new(Log::Inbox(inbox), conversation, msg_id);
-    let overlay = Overlay::load(shard, &target)?;
+    let overlay = load_overlay(shard, &target)?;
     let has = |family| shard.has(&keys::posting(inbox, family, conversation, msg_id));
     if has(if author == receiver {
         family::OWN

@@ -10,36 +10,26 @@ use chat_proto::{
     limits::ID_AHEAD_MS,
 };
 
-use super::{Committed, assign_id, copies, may_have_expired, no_such_message};
-use crate::{
-    access::{ChangeMessage, GroupAccess, Home, Operate, Permit, authorize},
-    command::outbox::Effect,
-    conversation::{
-        action::Verb,
-        channel_index, departures,
-        fact::{Fact, Outcome},
-        group::{self, Group, GroupHead},
-        hidings,
-        log::{Log, Target},
-        overlay::Overlay,
-        received::{self, has_had, search_log},
-    },
-    features::{
-        groups::{
-            self,
-            apply::{reconcile, shards},
-        },
-        operations::command::{Operation, OperationCopy},
-        permissions,
-    },
-    shard::{
-        changes::Changes,
-        keys::Values as _,
-        outbox::Outboxes,
-        purge,
-        view::{Stepped, View},
-    },
+use super::overlay::{check_action, fold_action, load_overlay, record_edit};
+use super::{Committed, assign_id, copies, may_have_expired};
+use crate::access::{
+    ChangeMessage, GroupAccess, Home, Operate, Permit, authorize, no_such_message,
 };
+use crate::features::groups::apply::{reconcile, shards};
+use crate::features::{groups, permissions};
+use crate::schema::command::operations::{Operation, OperationCopy};
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::action::Verb;
+use crate::schema::rows::group::{self, Group, GroupHead};
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::received::{self, has_had, search_log};
+use crate::shard::conversation::{channel_index, departures, hidings};
+use crate::shard::fact::{Fact, Outcome};
+use crate::shard::outbox::Outboxes;
+use crate::shard::purge;
 
 /// The most former members that one outbox entry names, with 8 bytes each.
 const FORMER_PER_ENTRY: usize = 256;
@@ -97,14 +87,14 @@ pub(crate) fn commit(
     }
     let (permit, ()) = authorize(shard, actor, action, author)?;
     let target = Target::new(Log::Group(group), group.into(), msg_id);
-    let stored = Overlay::load(shard, &target)?;
+    let stored = load_overlay(shard, &target)?;
     let mut overlay = stored.clone().unwrap_or_default();
-    overlay.admit(&op.action)?;
+    check_action(&overlay, &op.action)?;
     let fact = |it: Committed, outcome| Fact::of_operation(&op.action, it.msg_id, target, outcome);
     if row.channel {
         changes.effects.reach.members = u32::try_from(row.shards.len() / 2).unwrap_or(u32::MAX);
         let seq = head.seq.saturating_add(u64::from(!op.is_imported));
-        if !overlay.fold(shard, &target, &op.action, seq, changes)? {
+        if !fold_action(&mut overlay, shard, &target, &op.action, seq, changes)? {
             return Ok((permit, assign_id(shard, op, changes)?));
         }
         if op.is_imported {
@@ -114,7 +104,14 @@ pub(crate) fn commit(
         }
         let committed = append(shard, op, group, head, author, changes)?;
         changes.record(fact(committed, Outcome::Announced));
-        overlay.record_edit(shard, &target, &op.action, committed.msg_id, changes);
+        record_edit(
+            &mut overlay,
+            shard,
+            &target,
+            &op.action,
+            committed.msg_id,
+            changes,
+        );
         return Ok((permit, committed));
     }
     changes.effects.reach.members = row.members;
@@ -125,10 +122,17 @@ pub(crate) fn commit(
     if stored.is_some_and(|it| it.is_edited()) {
         overlay.edit_seq = seq;
     }
-    if !overlay.fold(shard, &target, &op.action, seq, changes)? {
+    if !fold_action(&mut overlay, shard, &target, &op.action, seq, changes)? {
         return Ok((permit, committed));
     }
-    overlay.record_edit(shard, &target, &op.action, committed.msg_id, changes);
+    record_edit(
+        &mut overlay,
+        shard,
+        &target,
+        &op.action,
+        committed.msg_id,
+        changes,
+    );
     changes.record(fact(committed, Outcome::Logged));
     let copy = OperationCopy {
         hidden_by: hidings::read_hiders(shard, group, msg_id)?,
@@ -251,7 +255,7 @@ fn delete_expired(
             access.id,
             UserId(op.action.actor),
         ))?;
-    if let Some(mut overlay) = Overlay::load(shard, &target)?.filter(|_| is_known) {
+    if let Some(mut overlay) = load_overlay(shard, &target)?.filter(|_| is_known) {
         // A queued webhook may still have the text of an edit, which now counts as replaced.
         purge::schedule_texts(shard, overlay.texts(&target), changes)?;
         overlay.edit_id = committed.msg_id.0;

@@ -8,159 +8,151 @@ use chat_proto::{
     limits::{ID_AHEAD_MS, REACTIONS},
 };
 
-use crate::{
-    access::{
-        masks,
-        reactions::{are_deleted, are_erased, recount},
-    },
-    conversation::{
-        action::{Action, Verb},
-        log::Target,
-        overlay::{Count, Overlay, Reactions},
-    },
-    rows::erasure::load_erased,
-    shard::{
-        changes::Changes,
-        keys::Values as _,
-        purge,
-        view::{Stepped, View, refuse},
-    },
-};
+use crate::access::masks;
+use crate::access::reactions::{are_deleted, are_erased, recount};
+use crate::schema::rows::action::{Action, Verb};
+use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::Target;
+use crate::schema::rows::overlay::{Count, Overlay, Reactions};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::purge;
 
-impl Overlay {
-    /// Reads a message's overlay without the reactions of erased users, which a rewrite may have removed.
-    pub(super) fn load(shard: &View<'_>, target: &Target) -> Stepped<Option<Self>> {
-        let mut overlay = shard.load(&target.key())?;
-        if let Some(overlay) = overlay
-            .as_mut()
-            .filter(|_| shard.context.rules.has_privacy())
-        {
-            recount(&masks::of(shard), target, overlay, |range| {
-                shard.range(range)
-            })?;
-        }
-        Ok(overlay)
+/// Reads a message's overlay without the reactions of erased users, which a rewrite may have removed.
+pub(super) fn load_overlay(shard: &View<'_>, target: &Target) -> Stepped<Option<Overlay>> {
+    let mut overlay = shard.load(&target.key())?;
+    if let Some(overlay) = overlay
+        .as_mut()
+        .filter(|_| shard.context.rules.has_privacy())
+    {
+        recount(&masks::of(shard), target, overlay, |range| {
+            shard.range(range)
+        })?;
     }
+    Ok(overlay)
+}
 
-    /// Refuses an action that the message cannot take. Only the committing shard asks.
-    pub(super) fn admit(&self, action: &Action) -> Stepped<()> {
-        match action.verb() {
-            Verb::Edit | Verb::React | Verb::Unreact | Verb::Pin if self.deleted => refuse(
-                Code::MessageDeleted,
-                "the message was deleted, and a deletion is final: send a new message",
+/// Refuses an action that the message cannot take. Only the committing shard asks.
+pub(super) fn check_action(overlay: &Overlay, action: &Action) -> Stepped<()> {
+    match action.verb() {
+        Verb::Edit | Verb::React | Verb::Unreact | Verb::Pin if overlay.deleted => refuse(
+            Code::MessageDeleted,
+            "the message was deleted, and a deletion is final: send a new message",
+        ),
+        Verb::React if !has_room_for(overlay, &action.emoji) => refuse(
+            Code::LimitExceeded,
+            format!(
+                "a message takes {REACTIONS} different emoji: react with one that it already has"
             ),
-            Verb::React if !self.has_room_for(&action.emoji) => refuse(
-                Code::LimitExceeded,
-                format!(
-                    "a message takes {REACTIONS} different emoji: react with one that it already has"
-                ),
-            ),
-            _ => Ok(()),
-        }
+        ),
+        _ => Ok(()),
     }
+}
 
-    fn has_room_for(&self, emoji: &str) -> bool {
-        self.reactions.len() < REACTIONS || self.reactions.iter().any(|it| it.emoji == emoji)
+fn has_room_for(overlay: &Overlay, emoji: &str) -> bool {
+    overlay.reactions.len() < REACTIONS || overlay.reactions.iter().any(|it| it.emoji == emoji)
+}
+
+/// Applies an action whose event has the number `seq`, and writes the rows. Returns false, and
+/// writes nothing, if the action changes nothing. It never refuses, so it also applies copies.
+pub(super) fn fold_action(
+    overlay: &mut Overlay,
+    shard: &View<'_>,
+    target: &Target,
+    action: &Action,
+    seq: u64,
+    changes: &mut Changes,
+) -> Stepped<bool> {
+    let mut texts: Vec<_> = overlay.texts(target).collect();
+    if action.verb() == Verb::Delete && *overlay != Overlay::default() {
+        texts.extend(find_reaction_ids(shard, target)?);
     }
-
-    /// Applies an action whose event has the number `seq`, and writes the rows. Returns false, and
-    /// writes nothing, if the action changes nothing. It never refuses, so it also applies copies.
-    pub(super) fn fold(
-        &mut self,
-        shard: &View<'_>,
-        target: &Target,
-        action: &Action,
-        seq: u64,
-        changes: &mut Changes,
-    ) -> Stepped<bool> {
-        let mut texts: Vec<_> = self.texts(target).collect();
-        if action.verb() == Verb::Delete && *self != Self::default() {
-            texts.extend(find_reaction_ids(shard, target)?);
+    match action.verb() {
+        Verb::Hide if overlay.hidden => return Ok(false),
+        Verb::Hide => overlay.hidden = true,
+        _ if overlay.deleted => return Ok(false),
+        Verb::Edit => overlay.edit_seq = seq,
+        Verb::Delete => {
+            (overlay.deleted, overlay.edit_seq, overlay.reactions) = (true, 0, Vec::new())
         }
-        match action.verb() {
-            Verb::Hide if self.hidden => return Ok(false),
-            Verb::Hide => self.hidden = true,
-            _ if self.deleted => return Ok(false),
-            Verb::Edit => self.edit_seq = seq,
-            Verb::Delete => (self.deleted, self.edit_seq, self.reactions) = (true, 0, Vec::new()),
-            Verb::Pin | Verb::Unpin => {}
-            Verb::React | Verb::Unreact => {
-                if !self.react(shard, target, action, changes)? {
-                    return Ok(false);
-                }
-            }
-        }
-        let is_replaced = action.verb() == Verb::Edit && shard.context.rules.has_privacy();
-        if is_replaced || matches!(action.verb(), Verb::Delete | Verb::Hide) {
-            purge::schedule_texts(shard, texts, changes)?;
-        }
-        self.as_of_seq = seq;
-        changes.put(target.key(), self);
-        Ok(true)
-    }
-
-    /// Records the id of an action that was folded in, if it is an edit.
-    pub(super) fn record_edit(
-        &mut self,
-        shard: &View<'_>,
-        target: &Target,
-        action: &Action,
-        id: MsgId,
-        changes: &mut Changes,
-    ) {
-        if action.verb() == Verb::Edit && shard.context.rules.has_privacy() {
-            (self.edit_id, self.dropped_edit_id) = (id.0, 0);
-            changes.put(target.key(), self);
-        }
-    }
-
-    fn react(
-        &mut self,
-        shard: &View<'_>,
-        target: &Target,
-        action: &Action,
-        changes: &mut Changes,
-    ) -> Stepped<bool> {
-        // A rewrite may have emptied the rows of a deleted group on some replicas.
-        if are_deleted(&masks::of(shard), target)? {
-            return Ok(false);
-        }
-        let (key, emoji) = (target.reactions_key(UserId(action.actor)), &action.emoji);
-        let mut own: Reactions = shard.load(&key)?.unwrap_or_default();
-        let (actor, rules) = (UserId(action.actor), shard.context.rules);
-        if rules.has_privacy() && are_erased(shard, actor, target.msg_id, &own)? {
-            let account = load_erased(shard, actor)?.unwrap_or_default();
-            // An erasure keeps its user closed until the reactions in flight have arrived.
-            if account.is_closed || !rules.stores_acts_of_new_accounts() {
+        Verb::Pin | Verb::Unpin => {}
+        Verb::React | Verb::Unreact => {
+            if !react(overlay, shard, target, action, changes)? {
                 return Ok(false);
             }
-            own = Reactions {
-                emoji: Vec::new(),
-                erasure: account.erasure,
-            };
         }
-        let adds = action.verb() == Verb::React;
-        if adds == own.emoji.contains(emoji) || adds && !self.has_room_for(emoji) {
+    }
+    let is_replaced = action.verb() == Verb::Edit && shard.context.rules.has_privacy();
+    if is_replaced || matches!(action.verb(), Verb::Delete | Verb::Hide) {
+        purge::schedule_texts(shard, texts, changes)?;
+    }
+    overlay.as_of_seq = seq;
+    changes.put(target.key(), overlay);
+    Ok(true)
+}
+
+/// Records the id of an action that was folded in, if it is an edit.
+pub(super) fn record_edit(
+    overlay: &mut Overlay,
+    shard: &View<'_>,
+    target: &Target,
+    action: &Action,
+    id: MsgId,
+    changes: &mut Changes,
+) {
+    if action.verb() == Verb::Edit && shard.context.rules.has_privacy() {
+        (overlay.edit_id, overlay.dropped_edit_id) = (id.0, 0);
+        changes.put(target.key(), overlay);
+    }
+}
+
+fn react(
+    overlay: &mut Overlay,
+    shard: &View<'_>,
+    target: &Target,
+    action: &Action,
+    changes: &mut Changes,
+) -> Stepped<bool> {
+    // A rewrite may have emptied the rows of a deleted group on some replicas.
+    if are_deleted(&masks::of(shard), target)? {
+        return Ok(false);
+    }
+    let (key, emoji) = (target.reactions_key(UserId(action.actor)), &action.emoji);
+    let mut own: Reactions = shard.load(&key)?.unwrap_or_default();
+    let (actor, rules) = (UserId(action.actor), shard.context.rules);
+    if rules.has_privacy() && are_erased(shard, actor, target.msg_id, &own)? {
+        let account = load_erased(shard, actor)?.unwrap_or_default();
+        // An erasure keeps its user closed until the reactions in flight have arrived.
+        if account.is_closed || !rules.stores_acts_of_new_accounts() {
             return Ok(false);
         }
-        match self.reactions.iter_mut().find(|it| it.emoji == *emoji) {
-            Some(count) if adds => count.users += 1,
-            Some(count) => count.users -= 1,
-            None if adds => self.reactions.push(Count {
-                emoji: emoji.clone(),
-                users: 1,
-            }),
-            None => {}
-        }
-        self.reactions.retain(|count| count.users > 0);
-        if adds {
-            own.emoji.push(emoji.clone());
-        } else {
-            own.emoji.retain(|other| other != emoji);
-        }
-        changes.put(key, &own);
-        Ok(true)
+        own = Reactions {
+            emoji: Vec::new(),
+            erasure: account.erasure,
+        };
     }
+    let adds = action.verb() == Verb::React;
+    if adds == own.emoji.contains(emoji) || adds && !has_room_for(overlay, emoji) {
+        return Ok(false);
+    }
+    match overlay.reactions.iter_mut().find(|it| it.emoji == *emoji) {
+        Some(count) if adds => count.users += 1,
+        Some(count) => count.users -= 1,
+        None if adds => overlay.reactions.push(Count {
+            emoji: emoji.clone(),
+            users: 1,
+        }),
+        None => {}
+    }
+    overlay.reactions.retain(|count| count.users > 0);
+    if adds {
+        own.emoji.push(emoji.clone());
+    } else {
+        own.emoji.retain(|other| other != emoji);
+    }
+    changes.put(key, &own);
+    Ok(true)
 }
 
 /// The ids that the reactions to a message can have, if there have been any.

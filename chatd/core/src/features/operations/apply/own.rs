@@ -7,24 +7,19 @@ use chat_proto::{
     limits::ID_AHEAD_MS,
 };
 
-use super::{Committed, assign_id, copies, no_such_message};
-use crate::{
-    command::outbox::Effect,
-    conversation::{
-        channel::{Membership, membership_key},
-        group::load_join_id,
-        log::{Log, Target},
-        overlay::Overlay,
-        received::find_in_inbox,
-    },
-    features::operations::command::{Operation, OperationCopy},
-    shard::{
-        changes::Changes,
-        keys::Values as _,
-        outbox::Outboxes,
-        view::{Stepped, Stop, View},
-    },
-};
+use super::overlay::{check_action, load_overlay};
+use super::{Committed, assign_id, copies};
+use crate::access::no_such_message;
+use crate::schema::command::operations::{Operation, OperationCopy};
+use crate::schema::command::outbox::Effect;
+use crate::schema::rows::channel::{Membership, membership_key};
+use crate::schema::rows::group::load_join_id;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::view::{Stepped, Stop, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::received::find_in_inbox;
+use crate::shard::outbox::Outboxes;
 
 /// For this long after its commit, a message may still be on its way to its author's inbox.
 const IN_TRANSIT_MS: u64 = 5_000;
@@ -125,9 +120,8 @@ pub(crate) fn pin(shard: &View<'_>, op: &Operation, changes: &mut Changes) -> St
         return no_such_message();
     };
     let target = Target::new(Log::Inbox(actor.key()), conversation, msg_id);
-    Overlay::load(shard, &target)?
-        .unwrap_or_default()
-        .admit(&op.action)?;
+    let overlay = load_overlay(shard, &target)?.unwrap_or_default();
+    check_action(&overlay, &op.action)?;
     let committed = assign_id(shard, op, changes)?;
     let copy = OperationCopy::new(op, op.conversation, header.sender, committed.msg_id);
     copies::to_inbox(shard, actor, conversation, &copy, changes)?;

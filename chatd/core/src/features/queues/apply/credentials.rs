@@ -6,24 +6,17 @@
 use chat_proto::error::Code;
 use prost::Message;
 
-use crate::{
-    command::subscription::{EventKind, Subscription},
-    features::queues::command::{ApiKey, ApiKeyChange, Endpoint, WebhookChange},
-    rows::{
-        family::{API_KEY, ENDPOINT},
-        queue::{
-            MAX_API_KEYS, MAX_ENDPOINTS, MAX_ENDPOINTS_PER_APP, PUSH_QUEUE, all_credentials,
-            decode_rows,
-        },
-    },
-    service::Reply,
-    shard::{
-        changes::Changes,
-        effects::Notice,
-        keys::{self, Values as _},
-        view::{Stepped, View, refuse},
-    },
+use crate::rpc::service::Reply;
+use crate::schema::command::queues::{ApiKey, ApiKeyChange, Endpoint, WebhookChange};
+use crate::schema::rows::family::{API_KEY, ENDPOINT};
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::queue::{
+    MAX_API_KEYS, MAX_ENDPOINTS, MAX_ENDPOINTS_PER_APP, PUSH_QUEUE, all_credentials, decode_rows,
 };
+use crate::schema::settings::subscription::{EventKind, Subscription};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::effects::Notice;
 
 fn fits(value: &impl Message) -> Stepped<()> {
     if value.encoded_len() > keys::MAX_VALUE_BYTES {

@@ -2,19 +2,12 @@
 //! steps. A queue has nothing due until that is done. Events keep their numbers, and so their ids and their order.
 
 use super::Queue;
-use crate::{
-    command::split::DivideQueues,
-    rows::{
-        family,
-        queue::{self, QueuedEvent, Share},
-    },
-    shard::{
-        changes::Changes,
-        keys,
-        trimming::{self, Trimming},
-        view::{Stepped, View},
-    },
-};
+use crate::schema::command::split::DivideQueues;
+use crate::schema::rows::queue::{self, QueuedEvent, Share};
+use crate::schema::rows::trimming::{self, Trimming};
+use crate::schema::rows::{family, keys};
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
 
 /// The most events that one command examines.
 pub(crate) const EVENTS_PER_STEP: usize = 1024;

@@ -6,19 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use chat_proto::ids::{GroupId, UserId};
 
 use super::Queue;
-use crate::{
-    access::relations,
-    command::{outbox::Effect, subscription::EventKind},
-    conversation::fact::{Outcome, References},
-    features::{messages::command::Send, queues::command::Mention},
-    rows::queue::{PUSH_QUEUE, QueuedEvent},
-    shard::{
-        changes::Changes,
-        keys::{self, Head, Values as _},
-        outbox::Outboxes,
-        view::{Stepped, View},
-    },
-};
+use crate::access::relations;
+use crate::schema::command::messages::Send;
+use crate::schema::command::outbox::Effect;
+use crate::schema::command::queues::Mention;
+use crate::schema::rows::keys::{self, Head, Values as _};
+use crate::schema::rows::queue::{PUSH_QUEUE, QueuedEvent};
+use crate::schema::settings::subscription::EventKind;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::fact::{Outcome, References};
+use crate::shard::outbox::Outboxes;
 
 /// The most users in one outbox entry, whose value must stay below 4 KiB.
 const MAX_USERS: usize = 256;

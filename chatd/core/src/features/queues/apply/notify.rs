@@ -1,14 +1,11 @@
 //! Queues the webhooks and notifications of a command that was just applied.
 
 use super::{tokens, webhooks};
-use crate::{
-    command::{Command, rules::Rules},
-    conversation::fact::References,
-    shard::{
-        changes::Changes,
-        view::{Stepped, View},
-    },
-};
+use crate::base::rules::Rules;
+use crate::schema::command::Command;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::fact::References;
 
 /// Queues the webhooks and notifications that follow from a command which was just applied.
 pub(crate) fn queue_events(

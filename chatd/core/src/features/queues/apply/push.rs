@@ -8,23 +8,17 @@ use chat_proto::{
 };
 
 use super::Queue;
-use crate::{
-    access::{Actor, UseInbox, authorize, hook},
-    command::subscription::EventKind,
-    features::queues::command::{Outcome, PushChange},
-    rows::{
-        erasure, family,
-        queue::{self, PUSH_QUEUE, PushTarget, QueuedEvent, subscriptions},
-    },
-    service::Reply,
-    shard::{
-        changes::Changes,
-        effects::NewEvent,
-        keys::{self, Head, Profile, Values as _},
-        view::{Stepped, View, user},
-    },
-    store::Key,
-};
+use crate::access::{Actor, UseInbox, authorize, hook};
+use crate::replication::store::Key;
+use crate::rpc::service::Reply;
+use crate::schema::command::queues::{Outcome, PushChange};
+use crate::schema::rows::keys::{self, Head, Profile, Values as _};
+use crate::schema::rows::queue::{self, PUSH_QUEUE, PushTarget, QueuedEvent, subscriptions};
+use crate::schema::rows::{erasure, family};
+use crate::schema::settings::subscription::EventKind;
+use crate::schema::view::{Stepped, View, user};
+use crate::shard::changes::Changes;
+use crate::shard::effects::NewEvent;
 
 /// The push queue is long from this many unattempted events, which take about as long to send as each has to wait.
 pub(crate) const LONG_QUEUE: u64 = 8_192;

@@ -7,23 +7,17 @@
 use std::collections::BTreeSet;
 
 use super::Queue;
-use crate::{
-    features::queues::{
-        command::{Outcome, Purge, Replay, Settle},
-        read,
-    },
-    plant::is_planted,
-    rows::{
-        family,
-        queue::{self, Failure, MAX_BATCH, MAX_SUBSCRIPTIONS, PUSH_QUEUE, QueuedEvent},
-    },
-    service::Reply,
-    shard::{
-        changes::Changes,
-        keys::{self, Values as _},
-        view::{Stepped, View},
-    },
+use crate::base::plant::is_planted;
+use crate::features::queues::read;
+use crate::rpc::service::Reply;
+use crate::schema::command::queues::{Outcome, Purge, Replay, Settle};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::queue::{
+    self, Failure, MAX_BATCH, MAX_SUBSCRIPTIONS, PUSH_QUEUE, QueuedEvent,
 };
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
 
 /// Applies a Settle command.
 pub(crate) fn apply(shard: &View<'_>, outcomes: &Settle, changes: &mut Changes) -> Stepped<()> {

@@ -16,23 +16,18 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use crate::{
-    access::relations,
-    command::{Command, outbox::Effect},
-    features::queues::command::{ClaimTokens, TokenOwner},
-    rows::{
-        family,
-        queue::{self, PushTarget, TokenScan},
-    },
-    service::Reply,
-    shard::{
-        changes::Changes,
-        effects::{AccountNotice, Notice},
-        keys::{self, Profile, Values as _},
-        outbox::Outboxes,
-        view::{Stepped, View, refuse},
-    },
-};
+use crate::access::relations;
+use crate::rpc::service::Reply;
+use crate::schema::command::Command;
+use crate::schema::command::outbox::Effect;
+use crate::schema::command::queues::{ClaimTokens, TokenOwner};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::rows::queue::{self, PushTarget, TokenScan};
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::effects::{AccountNotice, Notice};
+use crate::shard::outbox::Outboxes;
 
 /// Sends the claims and releases for the subscriptions that a command has just written or deleted.
 pub(crate) fn update_owners(
@@ -163,7 +158,7 @@ fn owner(shard: &View<'_>, inbox: InboxKey, target: &PushTarget) -> Stepped<Toke
     let parts: [&[u8]; 3] = match &target.subscription.to {
         Some(To::Native(it)) => [
             &profile.app,
-            crate::features::queues::command::token_issuer(it).as_bytes(),
+            crate::schema::command::queues::token_issuer(it).as_bytes(),
             it.token.as_bytes(),
         ],
         Some(To::Web(it)) => [&[], it.endpoint.as_bytes(), &it.auth],

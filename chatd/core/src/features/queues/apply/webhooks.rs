@@ -7,21 +7,16 @@
 use chat_proto::ids::{ConversationId, MsgId, UserId};
 
 use super::Queue;
-use crate::{
-    access::hook,
-    command::{Command, subscription::EventKind},
-    conversation::{
-        fact::{Change, Outcome},
-        inbox,
-    },
-    rows::queue::QueuedEvent,
-    shard::{
-        changes::Changes,
-        effects::Answer,
-        keys::{self, Profile, Values as _},
-        view::{Stepped, View},
-    },
-};
+use crate::access::hook;
+use crate::schema::command::Command;
+use crate::schema::rows::keys::{self, Profile, Values as _};
+use crate::schema::rows::queue::QueuedEvent;
+use crate::schema::settings::subscription::EventKind;
+use crate::schema::view::{Stepped, View};
+use crate::shard::changes::Changes;
+use crate::shard::conversation::inbox;
+use crate::shard::effects::Answer;
+use crate::shard::fact::{Change, Outcome};
 
 /// Whether the cluster has any webhook. Without one, a command does nothing for them.
 pub(crate) fn exist(shard: &View<'_>) -> bool {

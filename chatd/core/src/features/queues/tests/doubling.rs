@@ -1,10 +1,10 @@
 //! Tests of queues across doublings of the shards.
 
 use super::*;
-use crate::{
-    command::split::DivideQueues, features::queues::apply::divide::EVENTS_PER_STEP,
-    fixtures::world::one_per_shard, shard::trimming,
-};
+use crate::features::queues::apply::divide::EVENTS_PER_STEP;
+use crate::runtime::fixtures::world::one_per_shard;
+use crate::schema::command::split::DivideQueues;
+use crate::schema::rows::trimming;
 
 /// Delivers all that is due in a shard, which must leave its queue empty. Returns the origins and numbers.
 fn deliver(world: &mut World, shard: ShardId) -> Vec<(u32, u64)> {

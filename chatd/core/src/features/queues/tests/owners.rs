@@ -8,16 +8,12 @@ use chat_proto::{
 use prost::Message as _;
 
 use super::*;
-use crate::{
-    conversation::action::{Action, Verb},
-    features::{
-        accounts::command::{Account, AccountChange, RevokeDevice},
-        erasure::command::{Erase, EraseStep, Erasure},
-        operations::command::Operation,
-    },
-    rows::queue,
-    store::ReadRows as _,
-};
+use crate::replication::store::ReadRows as _;
+use crate::schema::command::accounts::{Account, AccountChange, RevokeDevice};
+use crate::schema::command::erasure::{Erase, EraseStep, Erasure};
+use crate::schema::command::operations::Operation;
+use crate::schema::rows::action::{Action, Verb};
+use crate::schema::rows::queue;
 
 fn phone(token: &str) -> To {
     To::Native(NativePush {

@@ -8,15 +8,12 @@ use chat_proto::{
 };
 
 use super::*;
-use crate::{
-    features::{
-        import::tests::import,
-        search::{pager::Pager, round::Findings},
-    },
-    fixtures::simulated::requests::group_state,
-    message::Identity,
-    placement::map::ShardMap,
-};
+use crate::features::import::tests::import;
+use crate::replication::placement::map::ShardMap;
+use crate::rpc::search::round::Findings;
+use crate::rpc::session::Identity;
+use crate::runtime::fixtures::simulated::requests::group_state;
+use crate::session::search_pager::Pager;
 
 const IN_2019: u64 = 1_560_000_000_000;
 
@@ -316,7 +313,7 @@ fn a_search_pays_for_a_full_page_in_advance() {
     let (mut node, ann, _) = unlimited();
     let before = spent(&node, ann);
     node.frame(ann.session, 101, Body::Search(of("tea")));
-    assert!(spent(&node, ann) - before >= crate::cost::page_asked(2).into());
+    assert!(spent(&node, ann) - before >= crate::rpc::cost::page_asked(2).into());
 }
 
 #[test]

@@ -1,15 +1,12 @@
 //! Checks the shards at the decision of a doubling, and at rest after a split.
 
 use chat_proto::ids::InboxKey;
-use chatd_core::{
-    placement::map::SYSTEM,
-    rows::{division::keeps_shard_row, family},
-    shard::{
-        keys::{self, OutboxState},
-        settings,
-    },
-    store::{Key, ReadRows as _},
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::store::{Key, ReadRows as _};
+use chatd_core::schema::rows::division::keeps_shard_row;
+use chatd_core::schema::rows::family;
+use chatd_core::schema::rows::keys::{self, OutboxState};
+use chatd_core::schema::rows::settings::current;
 use logstore::inspect;
 
 use super::*;
@@ -31,7 +28,7 @@ impl World {
             let rows = |family| store.range(&keys::all(keys::SHARD, family, &[], usize::MAX));
             // A corrupt segment cannot be read.
             let (Ok(settings), Ok(outboxes), Ok(marks)) = (
-                settings::current(store),
+                current(store),
                 rows(family::OUTBOX_STATE),
                 rows(family::PENDING_MARK),
             ) else {
@@ -62,7 +59,7 @@ impl World {
         let mut digests = BTreeSet::new();
         for node in self.whole_copies(shard) {
             let store = node.worker(shard).unwrap().host().store(shard).unwrap();
-            let (settings, store) = (settings::current(store).unwrap().unwrap(), store.shard());
+            let (settings, store) = (current(store).unwrap().unwrap(), store.shard());
             assert!(
                 settings.map() == self.map && !settings.is_sealed(),
                 "doubling: shard {shard} keeps a seal or an old map\n{settings:?}"

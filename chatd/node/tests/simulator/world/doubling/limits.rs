@@ -4,11 +4,9 @@ use chat_proto::{
     frame::{self, Body, content, target::To},
     ids::UserId,
 };
-use chatd_core::{
-    command::backup::{BackupJob, EndBackupJob},
-    placement::map::SYSTEM,
-    service::{Call, Reply},
-};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Reply};
+use chatd_core::schema::command::backup::{BackupJob, EndBackupJob};
 
 use super::*;
 use crate::world::driven::{Driven, sleep};

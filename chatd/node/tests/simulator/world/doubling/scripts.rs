@@ -1,6 +1,6 @@
 //! Doublings with timings that random faults rarely hit.
 
-use chatd_core::plant::{Plant, plant};
+use chatd_core::base::plant::{Plant, plant};
 
 use super::*;
 

@@ -14,22 +14,17 @@ use chat_proto::{
     frame::target::To,
     ids::{MsgId, UserId},
 };
-use chatd_core::{
-    command::{
-        Command,
-        backup::BackupJob,
-        settings::{RETENTION_PAUSED, Settings, SettingsChange},
-    },
-    features::erasure::{
-        command::{Erase, EraseStep, Erasure, Rewrite},
-        procedure::{self, Cluster as _},
-    },
-    level::Feature,
-    recovery::Recovery,
-    rows::family,
-    shard::{backup, settings},
-    store::Key,
-};
+use chatd_core::base::level::Feature;
+use chatd_core::features::erasure::procedure::{self, Cluster as _};
+use chatd_core::replication::store::Key;
+use chatd_core::runtime::recovery::Recovery;
+use chatd_core::schema::command::Command;
+use chatd_core::schema::command::backup::BackupJob;
+use chatd_core::schema::command::erasure::{Erase, EraseStep, Erasure, Rewrite};
+use chatd_core::schema::rows::family;
+use chatd_core::schema::rows::settings::current;
+use chatd_core::schema::settings::{RETENTION_PAUSED, Settings, SettingsChange};
+use chatd_core::shard::backup;
 
 use super::{
     super::{
@@ -64,7 +59,7 @@ impl Process {
     }
 
     fn settings(&self) -> Vec<Settings> {
-        let of = |shard| settings::current(self.worker(shard)?.host().store(shard)?).ok()?;
+        let of = |shard| current(self.worker(shard)?.host().store(shard)?).ok()?;
         let shards = (0..=self.config.shards).map(ShardId);
         shards.map(|it| of(it).unwrap_or_default()).collect()
     }

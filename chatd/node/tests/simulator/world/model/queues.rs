@@ -2,20 +2,14 @@
 //! attempt, so all of its events stay as dead letters and are checked again after every step.
 
 use chat_proto::frame::push_subscribe::To;
-use chatd_core::{
-    access::queued::Item,
-    command::subscription::EventKind,
-    features::{
-        erasure::procedure::Cluster as _,
-        queues::{
-            command::{Endpoint, Outcome, Settle, WebhookChange},
-            message::Batch,
-        },
-    },
-    placement::map::SYSTEM,
-    rows::queue::{MAX_BATCH, PUSH_QUEUE, PushTarget},
-    service::{Call, Query, Reply},
-};
+use chatd_core::access::queued::Item;
+use chatd_core::features::erasure::procedure::Cluster as _;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::queues::Batch;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::queues::{Endpoint, Outcome, Settle, WebhookChange};
+use chatd_core::schema::rows::queue::{MAX_BATCH, PUSH_QUEUE, PushTarget};
+use chatd_core::schema::settings::subscription::EventKind;
 
 use super::{reference::Place, *};
 use crate::world::driven::all;

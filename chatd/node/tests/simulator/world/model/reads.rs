@@ -7,19 +7,17 @@ use chat_proto::{
     ids::{ConversationId, DeviceId, GroupId, MsgId, UserId},
     limits::PAGE,
 };
-use chatd_core::{
-    conversation::page::HistoryFrom,
-    features::{
-        accounts::message::AccountRead,
-        erasure::{message::Query, procedure},
-        media::{command::MediaState, message::MediaQuery},
-    },
-    message::Part,
-    request::{GroupRead, Read},
-    router,
-    rows::directory::List,
-    service::{self, Call},
-};
+use chatd_core::features::erasure::procedure;
+use chatd_core::replication::router;
+use chatd_core::rpc::page::HistoryFrom;
+use chatd_core::rpc::parts::Part;
+use chatd_core::rpc::request::account::AccountRead;
+use chatd_core::rpc::request::{GroupRead, Read};
+use chatd_core::rpc::service::erasure::Query;
+use chatd_core::rpc::service::media::MediaQuery;
+use chatd_core::rpc::service::{self, Call};
+use chatd_core::schema::command::media::MediaState;
+use chatd_core::schema::rows::directory::List;
 
 use super::{
     reference::{Group, Kind, Message, Place},

@@ -4,7 +4,7 @@ use chat_proto::{
     frame::{self, Body, content, event::What},
     ids::mix64,
 };
-use chatd_core::features::search::pager::Pager;
+use chatd_core::session::search_pager::Pager;
 
 use super::{reference::Secret, *};
 

@@ -1,17 +1,12 @@
 //! Waits until the cluster has applied a change everywhere. It looks into the nodes, because no
 //! request can ask all shards at one instant.
 
-use chatd_core::{
-    command::settings::Settings,
-    level::Level,
-    rows::family,
-    shard::{
-        compaction,
-        keys::{self, OutboxState, Source, Values as _},
-        settings,
-    },
-    store::ReadRows as _,
-};
+use chatd_core::base::level::Level;
+use chatd_core::replication::store::ReadRows as _;
+use chatd_core::schema::rows::keys::{self, OutboxState, Source, Values as _};
+use chatd_core::schema::rows::settings::current;
+use chatd_core::schema::rows::{family, progress};
+use chatd_core::schema::settings::Settings;
 
 use super::*;
 
@@ -59,7 +54,7 @@ impl World {
             .worker(shard)?
             .host()
             .store(shard)?;
-        settings::current(store).ok()?
+        current(store).ok()?
     }
 
     /// The lowest feature level of the shards. A shard without a current leader counts as the lowest.
@@ -81,7 +76,7 @@ impl World {
         let store = self
             .current_leader(shard)
             .and_then(|it| it.worker(shard)?.host().store(shard));
-        let progress = store.and_then(|it| compaction::progress(it).ok());
+        let progress = store.and_then(|it| progress::progress(it).ok());
         progress.map(|it| it.expired_through)
     }
 }

@@ -1,11 +1,9 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::{
-    conversation::history::load_cursor,
-    fixtures::world::{World, device, person, refused},
-    shard::effects::Effects,
-};
+use crate::runtime::fixtures::world::{World, device, person, refused};
+use crate::shard::conversation::history::load_cursor;
+use crate::shard::effects::Effects;
 
 /// (head, cursor, known, dropped)
 fn attached(effects: Effects) -> (u64, u64, bool, Option<u64>) {

@@ -1,13 +1,9 @@
 //! Tests that deleted, replaced and expired texts are gone, and who may remove them.
 
 use super::*;
-use crate::{
-    conversation::{
-        history,
-        log::{Log, Target},
-    },
-    rows::erasure,
-};
+use crate::schema::rows::erasure;
+use crate::schema::rows::log::{Log, Target};
+use crate::shard::conversation::history;
 
 fn edit_in_a_direct_conversation_and_a_group(shards: &Shards) -> GroupId {
     let [alice, bob, _] = people();
@@ -91,7 +87,8 @@ fn queued(shards: &Shards, at: &Person) -> Vec<crate::access::queued::Item> {
         shards.home(at.user().key()),
         service::Query::Due { queue: 9, limit: 9 },
     );
-    let reply = crate::features::query(&shards.world().stores[&home], due, u64::MAX);
+    let reply =
+        crate::runtime::dispatch::reads::query(&shards.world().stores[&home], due, u64::MAX);
     let Ok(Reply::Batch(batch)) = reply else {
         panic!("{reply:?}")
     };

@@ -1,11 +1,12 @@
 //! Tests that an erased user is gone, and that a new account of that name inherits nothing.
 
 use super::*;
-use crate::{
-    conversation::history,
-    features::erasure::command::{Erase, EraseStep},
-    fixtures::simulated::{Node, requests::group_of, users::User},
-};
+use crate::features::groups;
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::group_of;
+use crate::runtime::fixtures::simulated::users::User;
+use crate::schema::command::erasure::{Erase, EraseStep};
+use crate::shard::conversation::history;
 
 #[test]
 fn the_reactions_of_an_erased_user_go_at_once_and_a_new_account_reacts_anew() {

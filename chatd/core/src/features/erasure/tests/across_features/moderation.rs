@@ -3,15 +3,14 @@
 use frame::group_change::Kind;
 
 use super::*;
-use crate::{
-    command::{report::Report, sanction::SanctionChange, subscription::Subscription},
-    features::{
-        groups::command::GroupOp,
-        moderation::{command::Resolve, read::evidence},
-    },
-    fixtures::world::member,
-    rows::moderation::ReportId,
-};
+use crate::features::moderation::read::evidence;
+use crate::runtime::fixtures::world::member;
+use crate::schema::command::groups::{GroupData, GroupOp};
+use crate::schema::command::moderation::Resolve;
+use crate::schema::command::report::Report;
+use crate::schema::command::sanction::SanctionChange;
+use crate::schema::rows::moderation::ReportId;
+use crate::schema::settings::subscription::Subscription;
 
 pub(super) fn command(shards: &Shards, group: GroupId, kind: Kind, people: &[&Person]) -> GroupOp {
     let id = shards.world().id();
@@ -238,7 +237,7 @@ fn a_name_that_the_backend_deletes_leaves_every_row() {
         let mut rename = command(&shards, group, Kind::Renamed, &[]);
         rename.name = "polite".into();
         rename.by_server = true;
-        rename.data = Some(groups::command::GroupData {
+        rename.data = Some(GroupData {
             deletes_earlier_names: true,
             ..Default::default()
         });
@@ -293,7 +292,7 @@ pub(super) fn create_external(shards: &Shards, other: &Person) -> GroupId {
     let group = GroupId::of_external("default", "room");
     let mut op = command(shards, group, Kind::Created, &[other]);
     (op.name, op.by_server) = ("room".into(), true);
-    op.data = Some(groups::command::GroupData {
+    op.data = Some(GroupData {
         external_id: Some("room".into()),
         ..Default::default()
     });
@@ -317,7 +316,7 @@ fn deleting_the_names_of_a_recreated_group_keeps_its_earlier_messages_deleted() 
     delete_and_create(&shards, group, &bob);
     let mut rename = command(&shards, group, Kind::Renamed, &[]);
     (rename.name, rename.by_server) = ("polite".into(), true);
-    rename.data = Some(groups::command::GroupData {
+    rename.data = Some(GroupData {
         deletes_earlier_names: true,
         ..Default::default()
     });

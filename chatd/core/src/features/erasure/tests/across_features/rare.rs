@@ -1,10 +1,9 @@
 //! Tests the cases of deletion and erasure that need several rare conditions at once.
 
 use super::*;
-use crate::{
-    features::accounts::command::RevokeDevice,
-    rows::erasure::{self, Erased},
-};
+use crate::features::groups;
+use crate::schema::command::accounts::RevokeDevice;
+use crate::schema::rows::erasure::{self, Erased};
 
 #[test]
 fn finalization_keeps_the_reactions_of_a_new_account() {

@@ -1,19 +1,17 @@
 //! Tests that a reaction, which can be a text, goes when it is taken back and with its message.
 
-use super::{moderation::command, *};
-use crate::{
-    command::subscription::Subscription,
-    conversation::{
-        history,
-        log::{Log, Target},
-    },
-    features::{
-        erasure::imported, import::command::ImportMessage, operations::read::list_reactions,
-    },
-    fixtures::world::message,
-    rows::removed::{self, Removed},
-    shard::keys::Values as _,
-};
+use super::moderation::command;
+use super::*;
+use crate::features::erasure::imported;
+use crate::features::operations::read::list_reactions;
+use crate::runtime::fixtures::world::message;
+use crate::schema::command::groups::GroupOp;
+use crate::schema::command::import::ImportMessage;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::{Log, Target};
+use crate::schema::rows::removed::{self, Removed};
+use crate::schema::settings::subscription::Subscription;
+use crate::shard::conversation::history;
 
 #[test]
 fn a_reaction_that_is_taken_back_leaves_a_former_member_from_level_5_on() {
@@ -254,7 +252,7 @@ fn an_export_has_the_imported_reactions_of_a_user_without_an_account() {
     let (shards, [alice, bob, _]) = (Shards::at(5), people());
     let (id, imported_id) = (shards.world().id(), MsgId::imported(1_600_000_000_000, 0).0);
     let group = GroupId::of(bob.user(), id);
-    let create = groups::command::GroupOp {
+    let create = GroupOp {
         name: "team".into(),
         by_server: true,
         imported_id,

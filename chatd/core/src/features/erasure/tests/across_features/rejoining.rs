@@ -1,12 +1,13 @@
 //! Tests users who return to a group or to a name, at the feature levels 4 and 5.
 
 use super::*;
-use crate::conversation::history;
+use crate::schema::command::groups::GroupOp;
+use crate::shard::conversation::history;
 
 pub(super) fn share_history(shards: &Shards, owner: &Person, others: &[&Person]) -> GroupId {
     let mut world = shards.world();
     let (group, id) = (world.create(owner, others), world.id());
-    let op = groups::command::GroupOp {
+    let op = GroupOp {
         permissions: Some(frame::GroupPermissions {
             earlier_history: Some(true),
             ..Default::default()
@@ -106,14 +107,14 @@ fn an_imported_author_without_an_inbox_can_be_erased() {
     let mut world = shards.world();
     let (id, imported_id) = (world.id(), MsgId::imported(1_600_000_000_000, 0).0);
     let group = GroupId::of(bob.user(), id);
-    let create = groups::command::GroupOp {
+    let create = GroupOp {
         name: "team".into(),
         by_server: true,
         imported_id,
         ..world.op_command(&bob, group, id, Kind::Created)
     };
     assert_eq!(code(&world.commit_op(&create)), Ok(()));
-    let message = crate::features::import::command::ImportMessage {
+    let message = crate::schema::command::import::ImportMessage {
         app: alice.app.into(),
         sender_name: alice.name.clone(),
         to: group.0,
@@ -121,7 +122,11 @@ fn an_imported_author_without_an_inbox_can_be_erased() {
         ..Default::default()
     };
     let home = world.home(group.key());
-    world.apply(home, message, &crate::fixtures::world::message("secret"));
+    world.apply(
+        home,
+        message,
+        &crate::runtime::fixtures::world::message("secret"),
+    );
     world.settle();
     drop(world);
     assert_eq!(shards.shown(&bob, group.0), ["secret"]);
@@ -226,7 +231,7 @@ fn the_leader_takes_erased_names_and_covered_texts_out_of_the_backends_messages(
         by_server: true,
         ..world.send_command(&alice, bob.user().0, id)
     };
-    let import = crate::features::import::command::ImportMessage {
+    let import = crate::schema::command::import::ImportMessage {
         app: alice.app.into(),
         sender_name: alice.name.clone(),
         to: bob.user().0,
@@ -237,9 +242,14 @@ fn the_leader_takes_erased_names_and_covered_texts_out_of_the_backends_messages(
     let store = world.store_of(bob.user());
     let floors = rows::erasure::read_tombstones(store).unwrap();
     let has_bodies = [send.into(), import.into()].map(|mut command| {
-        let mut body = crate::fixtures::world::message("secret");
-        crate::features::screening::omit_erased_names(store, &floors, &mut command, &mut body)
-            .unwrap();
+        let mut body = crate::runtime::fixtures::world::message("secret");
+        crate::runtime::dispatch::screening::omit_erased_names(
+            store,
+            &floors,
+            &mut command,
+            &mut body,
+        )
+        .unwrap();
         assert!(!format!("{command:?}").contains("alice"), "{command:?}");
         !body.is_empty()
     });

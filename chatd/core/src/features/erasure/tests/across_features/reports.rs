@@ -2,14 +2,16 @@
 
 use chat_proto::limits::OPEN_REPORTS;
 
-use super::{rejoining::share_history, *};
-use crate::{
-    command::{report::Report, subscription::Subscription},
-    features::moderation::{command::Resolve, message::ShownReport, read},
-    fixtures::world::one_per_shard,
-    rows::moderation::{ReportCount, ReportId, report_count_key},
-    shard::keys::Values as _,
-};
+use super::rejoining::share_history;
+use super::*;
+use crate::features::moderation::read;
+use crate::rpc::service::moderation::ShownReport;
+use crate::runtime::fixtures::world::one_per_shard;
+use crate::schema::command::moderation::Resolve;
+use crate::schema::command::report::Report;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::moderation::{ReportCount, ReportId, report_count_key};
+use crate::schema::settings::subscription::Subscription;
 
 /// A report as the leader proposes it, with its body.
 fn propose(shards: &Shards, who: &Person, group: GroupId, msg_id: i64) -> (Report, Bytes) {
@@ -214,7 +216,7 @@ fn an_own_copy_is_not_reported_after_the_deletion_of_its_group() {
     let group = moderation::create_external(&shards, &bob);
     let msg_id = shards.post(&alice, group, "the insult");
     let mut proposal = propose(&shards, &bob, group, msg_id);
-    proposal.0.seen = Some(crate::command::report::Seen {
+    proposal.0.seen = Some(crate::schema::command::report::Seen {
         author: alice.user().0,
         ..Default::default()
     });

@@ -5,21 +5,16 @@ use chat_proto::{
 };
 
 use super::*;
-use crate::{
-    command::{rules::Rules, settings::Settings},
-    features::groups::command::GroupOp,
-    fixtures::{
-        simulated::{
-            Node,
-            requests::group_of,
-            users::{Op, User, described},
-        },
-        world::{Person, World, person, refused},
-    },
-    placement::map::SYSTEM,
-    rows::erasure::{Erased, erased_key},
-    store::{Value, Write},
-};
+use crate::base::rules::Rules;
+use crate::replication::placement::map::SYSTEM;
+use crate::replication::store::{Value, Write};
+use crate::runtime::fixtures::simulated::Node;
+use crate::runtime::fixtures::simulated::requests::group_of;
+use crate::runtime::fixtures::simulated::users::{Op, User, described};
+use crate::runtime::fixtures::world::{Person, World, person, refused};
+use crate::schema::command::groups::GroupOp;
+use crate::schema::rows::erasure::{Erased, erased_key};
+use crate::schema::settings::Settings;
 
 /// A group of alice and `others` users of the shard that is not its home.
 fn group(others: usize) -> (World, GroupId, Person, Vec<Person>) {
@@ -155,7 +150,7 @@ fn an_edit_after_a_loss_does_not_reach_a_user_whose_shard_has_lost_the_removal()
     let [ann, bob, _] = attach(&mut node);
     let group = group_of(&mut node, ann.session, 1, &["bob", &cat]).group;
     assert_ne!(
-        crate::router::of_group(&node.settings.map, GroupId(group)),
+        crate::replication::router::of_group(&node.settings.map, GroupId(group)),
         of_bob
     );
     let message = ann.say(&mut node, group, "old");

@@ -1,16 +1,12 @@
 use chat_proto::{frame::group_change::Kind as Change, ids::ShardId};
 
 use super::*;
-use crate::{
-    command::{
-        outbox::{Deliver, Effect, OutboxEffect},
-        rules::Rules,
-    },
-    conversation::roster::{ROSTER_PAGE, read_page},
-    fixtures::world::{Person, World, person, text},
-    shard::effects::Effects,
-    store::Unreadable,
-};
+use crate::base::rules::Rules;
+use crate::replication::store::Unreadable;
+use crate::runtime::fixtures::world::{Person, World, person, text};
+use crate::schema::command::outbox::{Deliver, Effect, OutboxEffect};
+use crate::shard::conversation::roster::{ROSTER_PAGE, read_page};
+use crate::shard::effects::Effects;
 
 /// One shard, whose outbox to itself holds what alice sent to bob.
 fn waiting(messages: usize) -> (World, ShardId) {
@@ -68,7 +64,7 @@ fn an_entry_of_an_unknown_kind_stops_the_shard() {
         since_ms: 0,
     };
     let store = &world.stores[&ShardId(1)];
-    let context = crate::shard::effects::Context {
+    let context = crate::schema::view::Context {
         shard: ShardId(1),
         rules: Rules::NEWEST,
         ts_ms: world.ts_ms,
@@ -77,7 +73,7 @@ fn an_entry_of_an_unknown_kind_stops_the_shard() {
         body_offset: 0,
         body: &Bytes::new(),
     };
-    let stopped = crate::shard::run::one(&context, &deliver.into(), store);
+    let stopped = crate::runtime::state_machine::one(&context, &deliver.into(), store);
     assert!(matches!(stopped, Err(Unreadable(why)) if why.contains("newer version")));
     world.send(&person("alice"), &person("bob"), "x");
 }
@@ -91,7 +87,10 @@ fn a_member_whose_id_has_another_name_here_is_passed_over() {
         event: None,
         app: "other".into(),
         name: "g".into(),
-        joined: vec![crate::fixtures::world::member(&bob, frame::Role::Member)],
+        joined: vec![crate::runtime::fixtures::world::member(
+            &bob,
+            frame::Role::Member,
+        )],
         left: vec![],
         group: 1 << 63 | 5,
         ..Default::default()

@@ -4,11 +4,9 @@ use chat_proto::{
     frame::{push_subscribe, target::To},
     ids::UserId,
 };
-use chatd_core::{
-    features::media::command::{MediaReservation, MediaStep},
-    message::Identity,
-    rows::policy::Right,
-};
+use chatd_core::rpc::session::Identity;
+use chatd_core::schema::command::media::{MediaReservation, MediaStep};
+use chatd_core::schema::rows::policy::Right;
 
 use super::{
     super::reference::{Account, Secret},

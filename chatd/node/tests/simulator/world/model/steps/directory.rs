@@ -7,15 +7,13 @@ use chat_proto::{
     ids::MsgId,
     limits::{Limits, PAGE},
 };
-use chatd_core::{
-    command::subscription::Subscription,
-    features::{
-        acting::Actor, erasure::procedure::Cluster as _, groups::command::GroupData,
-        import::request::backdated,
-    },
-    rows::directory::List,
-    service::{Call, Query, Reply},
-};
+use chatd_core::features::erasure::procedure::Cluster as _;
+use chatd_core::features::import::request::backdated;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::runtime::dispatch::acting::Actor;
+use chatd_core::schema::command::groups::GroupData;
+use chatd_core::schema::rows::directory::List;
+use chatd_core::schema::settings::subscription::Subscription;
 
 use super::{
     super::reference::{Group, Secret},

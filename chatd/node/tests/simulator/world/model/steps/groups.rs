@@ -2,7 +2,7 @@
 //! commit only has to declare the right devices.
 
 use chat_proto::frame::Role;
-use chatd_core::rows::policy::Right;
+use chatd_core::schema::rows::policy::Right;
 
 use super::{
     super::reference::{Group, Secret},

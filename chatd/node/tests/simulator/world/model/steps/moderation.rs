@@ -7,23 +7,18 @@ use chat_proto::{
     ids::UserId,
     limits::{Limits, PAGE},
 };
-use chatd_core::{
-    command::{
-        sanction::SanctionChange,
-        subscription::{EventKind, Subscription},
-    },
-    features::{
-        accounts::command::{Account, AccountChange},
-        acting::Actor,
-        erasure::procedure::Cluster as _,
-        moderation::command::Resolve,
-        queues::command::{Endpoint, WebhookChange},
-    },
-    message::verdict::Verdict,
-    placement::map::SYSTEM,
-    rows::{directory::List, moderation::ReportId},
-    service::{Call, Query, Reply},
-};
+use chatd_core::features::erasure::procedure::Cluster as _;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::rpc::verdict::Verdict;
+use chatd_core::runtime::dispatch::acting::Actor;
+use chatd_core::schema::command::accounts::{Account, AccountChange};
+use chatd_core::schema::command::moderation::Resolve;
+use chatd_core::schema::command::queues::{Endpoint, WebhookChange};
+use chatd_core::schema::command::sanction::SanctionChange;
+use chatd_core::schema::rows::directory::List;
+use chatd_core::schema::rows::moderation::ReportId;
+use chatd_core::schema::settings::subscription::{EventKind, Subscription};
 
 use super::{
     super::reference::{Message, Operation, Report, Secret},

@@ -2,12 +2,10 @@
 //! history, and the rules that predict what the permissions allow in the other steps.
 
 use chat_proto::frame::{Allowed, GroupPermissions};
-use chatd_core::{
-    command::subscription::Subscription,
-    features::permissions::command::{PolicyChange, home_of},
-    rows::policy::Right,
-    service::{Call, Query, Reply},
-};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::permissions::{PolicyChange, home_of};
+use chatd_core::schema::rows::policy::Right;
+use chatd_core::schema::settings::subscription::Subscription;
 
 use super::{
     super::reference::{Group, Message, Operation, Secret},

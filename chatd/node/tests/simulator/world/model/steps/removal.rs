@@ -4,10 +4,8 @@ use chat_proto::{
     frame::{Role, content, target::To},
     ids::{GroupId, UserId},
 };
-use chatd_core::{
-    features::erasure::procedure::{self, Cluster as _},
-    rows::policy::Right,
-};
+use chatd_core::features::erasure::procedure::{self, Cluster as _};
+use chatd_core::schema::rows::policy::Right;
 
 use super::{super::reference::Account, *};
 use crate::world::driven::sleep;

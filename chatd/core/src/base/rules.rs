@@ -1,0 +1,255 @@
+//! The state machine's rules for each batch format.
+//!
+//! An entry is always applied by the rules under which it was proposed. Entries that are not yet in
+//! segments are replayed at the next start, possibly by a newer binary, and must produce the same rows.
+//!
+//! A rule therefore changes only with a new format. Each difference is a named predicate of [`Rules`], and
+//! the state machine keeps the older behaviour beside the newer one.
+//!
+//! | format | written by | changes |
+//! | --- | --- | --- |
+//! | 1 | the first release | |
+//! | 2 | later releases, until finalization | `after` advances an id by seconds, not by a day; the body size is checked after deduplication; the order of a SEND is checked last; group changes are not incoming messages; an addition's event names only those who join; a mark that arrives after its member's removal is kept; marks are rounded down to a message |
+//! | 3 | feature level 3 | the commands and settings of that level may appear; a flush records its time; a group records its departures; message ids rise per conversation, and return to the clock after a jump; the time at which a device was seen can fall |
+//! | 4 | feature level 4 | edits and expiry need a purge round; a deletion reaches copies that outlive the original; nobody acts on a message that they never had; an erased name stays unused until it signs in; blocks apply to marks and encrypted groups; deleted account data, revoked devices and created groups are limited; push tokens have owners; queued events can be leased; members are reconciled after a data loss; flushes and merges write segments of format 2; deletions name their messages; last-seen times are stored; apps and groups have permissions; users can be banned, muted and reported; users and groups are listed; history can be imported; threads, pins and mentions have rows |
+//! | 5 | feature level 5 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
+//! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval |
+
+use super::level::Level;
+
+/// The rules of one format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rules {
+    /// Written by the first release.
+    One = 1,
+    /// Written at the initial feature level.
+    Two = 2,
+    /// Written from feature level 3 on.
+    Three = 3,
+    /// Written from feature level 4 on.
+    Four = 4,
+    /// Written from feature level 5 on.
+    Five = 5,
+    /// Written from feature level 6 on.
+    Six = 6,
+}
+
+impl Rules {
+    /// The newest rules.
+    pub(crate) const NEWEST: Self = Self::written_at(Level::SUPPORTED);
+
+    /// The rules that a shard writes once it has applied settings with this level.
+    #[must_use]
+    pub const fn written_at(level: Level) -> Self {
+        match level.0 {
+            ..3 => Self::Two,
+            3 => Self::Three,
+            4 => Self::Four,
+            5 => Self::Five,
+            6.. => Self::Six,
+        }
+    }
+
+    /// The format number that a log entry carries.
+    #[must_use]
+    pub const fn format(self) -> u8 {
+        self as u8
+    }
+
+    /// The rules of a format; none if a newer version wrote it.
+    #[must_use]
+    pub const fn of(format: u8) -> Option<Self> {
+        match format {
+            1 => Some(Self::One),
+            2 => Some(Self::Two),
+            3 => Some(Self::Three),
+            4 => Some(Self::Four),
+            5 => Some(Self::Five),
+            6 => Some(Self::Six),
+            _ => None,
+        }
+    }
+
+    /// Devices have names and can be revoked, and groups can be channels.
+    pub(crate) fn has_accounts_and_channels(self) -> bool {
+        self >= Self::Three
+    }
+
+    /// A flush records its time, which retention needs.
+    pub(crate) fn dates_flushes(self) -> bool {
+        self >= Self::Three
+    }
+
+    /// A group's home records who leaves, which deletions need.
+    pub(crate) fn records_departures(self) -> bool {
+        self >= Self::Three
+    }
+
+    /// Deletion, erasure and blocks hold across features, and every list of a user has a limit.
+    pub(crate) fn has_privacy(self) -> bool {
+        self >= Self::Four
+    }
+
+    /// Apps and groups have permissions, and a group's home keeps the newest edit of each message.
+    pub(crate) fn has_permissions(self) -> bool {
+        self >= Self::Four
+    }
+
+    /// Threads, pins and mentions have rows.
+    pub(crate) fn has_threads(self) -> bool {
+        self >= Self::Four
+    }
+
+    /// The shards of a group's members follow its home after a data loss.
+    pub(crate) fn reconciles_members(self) -> bool {
+        self >= Self::Four
+    }
+
+    /// Flushes and merges write segments of format 2, so a purge round can find the runs of a message.
+    #[must_use]
+    pub fn writes_segment_format_2(self) -> bool {
+        self >= Self::Four
+    }
+
+    /// A push token belongs to the device that subscribed last, and a user who is being erased has none.
+    pub(crate) fn push_tokens_have_owners(self) -> bool {
+        self >= Self::Four
+    }
+
+    /// An outcome can lease a queued event, delay its retry, and exclude devices from that retry.
+    pub(crate) fn leases_queued_events(self) -> bool {
+        self >= Self::Four
+    }
+
+    /// A deletion lowers the unread count exactly if the inbox has the message, also after a new join.
+    pub(crate) fn withdraws_earlier_copies(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A new account can react to the messages, and mark the threads, from before the erasure of its name.
+    pub(crate) fn stores_acts_of_new_accounts(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// While the push queue is long, a busy group notifies its members once in an interval.
+    pub(crate) fn paces_notifications(self) -> bool {
+        self >= Self::Six
+    }
+
+    /// The leader takes erased names out of commands, which keeps them out of the WAL.
+    pub(crate) fn omits_erased_names(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A purge round removes the names of deleted groups from all rows.
+    pub(crate) fn purges_group_names(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A member who can see a thread can answer in it, whatever has become of the root.
+    pub(crate) fn continues_visible_threads(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// The threads in which a user takes part are indexed across conversations.
+    pub(crate) fn indexes_threads_by_user(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A message takes replies and pins after it has expired in the committing shard. Its deletion then also
+    /// reaches edits without their message, and those who left before feature level 4.
+    pub(crate) fn acts_on_expired_messages(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A group's home names those who have hidden a message in the copies of an operation on it.
+    pub(crate) fn names_hiders(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// The removal of a reaction reaches former members, and a purge round removes the reactions of a deleted message.
+    pub(crate) fn removes_reactions(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A report belongs to the accounts of its time, and a repetition that has missed a change of it is refused.
+    pub(crate) fn revises_reports(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// The later parts of a merge's output are larger than the first ones.
+    pub(crate) fn merges_into_large_parts(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A new session vouches for the ids that other shards have put into its user's inbox.
+    pub(crate) fn vouches_for_inbox(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// A mute covers the texts of a group's changes.
+    pub(crate) fn moderates_group_changes(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// An operation's id is above those of its group's earlier events.
+    pub(crate) fn numbers_operations_in_their_group(self) -> bool {
+        self >= Self::Five
+    }
+
+    /// `after` counts up to a day ahead of the clock, and a higher value is capped at that.
+    pub(crate) fn after_is_capped_at_one_day(self) -> bool {
+        self < Self::Two
+    }
+
+    /// Each id is above all earlier ids of its shard, and `after` counts for seconds only, so a
+    /// clock that was ahead dates the whole shard ahead and puts answers before their questions.
+    pub(crate) fn ids_rise_per_shard(self) -> bool {
+        self < Self::Three
+    }
+
+    /// A device that was seen while the clock was ahead keeps that time, and is evicted last.
+    pub(crate) fn seen_times_only_rise(self) -> bool {
+        self < Self::Three
+    }
+
+    /// An oversized body is refused before deduplication.
+    pub(crate) fn size_before_dedup(self) -> bool {
+        self < Self::Two
+    }
+
+    /// A SEND whose predecessor failed gets OUT_OF_ORDER, even if it would itself be refused permanently.
+    pub(crate) fn turn_before_rights(self) -> bool {
+        self < Self::Two
+    }
+
+    /// A group change counts as an incoming message of the members, so it is unread and marks can refer to
+    /// it.
+    pub(crate) fn changes_are_incoming(self) -> bool {
+        self < Self::Two
+    }
+
+    /// The event of an addition also names who was a member before.
+    pub(crate) fn additions_name_members(self) -> bool {
+        self < Self::Two
+    }
+
+    /// A mark can be any number up to the last message's id. Otherwise it is rounded down to a message, so
+    /// that marks change no more often than messages arrive.
+    pub(crate) fn marks_are_any_number(self) -> bool {
+        self < Self::Two
+    }
+
+    /// A mark is dropped if its reader is no longer a member when it reaches the group.
+    pub(crate) fn marks_of_members_only(self) -> bool {
+        self < Self::Two
+    }
+}
+
+/// Rewrites a payload as a binary of this format would have written it. Only the first byte differs.
+#[cfg(test)]
+pub(crate) fn in_format(payload: bytes::Bytes, rules: Rules) -> bytes::Bytes {
+    let mut payload = payload.to_vec();
+    payload[0] = rules.format();
+    payload.into()
+}

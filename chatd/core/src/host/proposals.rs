@@ -1,8 +1,0 @@
-//! Queues a leader's commands, batches them into log entries, and tracks who waits for each.
-
-pub(super) mod batching;
-mod draft;
-mod propose;
-pub(super) mod queue;
-pub(super) mod throttle;
-pub(super) mod unsent;

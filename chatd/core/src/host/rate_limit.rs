@@ -1,6 +1,0 @@
-//! Limits what one user may cost a shard: token buckets for users and devices, and fair queueing of
-//! requests. The session's part is in `session/rate_limiter.rs`.
-
-mod charge;
-pub(super) mod fair_queue;
-pub(super) mod user_rate_limiter;

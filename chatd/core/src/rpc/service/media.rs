@@ -1,0 +1,95 @@
+//! The reads of uploaded files, their reply, and the rule for a user's quota.
+
+use chat_proto::error::{Code, Refusal};
+
+use crate::schema::command::media::MediaFile;
+
+/// The most files in one reply.
+pub const PAGE_FILES: usize = 32;
+/// The most files of one user.
+pub const MAX_FILES: u32 = 1_000_000;
+/// The most unfinished uploads of one user.
+pub const MAX_UPLOADS: u32 = 256;
+
+/// A read of the rows of files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MediaQuery {
+    /// One file if it exists, and the user's usage.
+    File {
+        /// The file's user.
+        user: u64,
+        /// The file's id.
+        id: u64,
+    },
+    /// A page of a user's files by id, and the user's usage.
+    List {
+        /// The user.
+        user: u64,
+        /// The last id of the previous page, or 0.
+        after: u64,
+    },
+    /// A page of the shard's files whose removal is due, oldest first.
+    Due,
+}
+
+/// The reply to a read or a change of files.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MediaRows {
+    /// The files that were found.
+    #[prost(message, repeated, tag = "1")]
+    pub files: Vec<MediaFile>,
+    /// The usage of the user whom the call names.
+    #[prost(message, required, tag = "2")]
+    pub usage: MediaUsage,
+}
+
+/// The sums over a user's files. A file counts from its creation until its bytes are removed.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct MediaUsage {
+    /// The sum of the announced sizes.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// The number of files.
+    #[prost(uint32, tag = "2")]
+    pub files: u32,
+    /// The number of files that are being uploaded.
+    #[prost(uint32, tag = "3")]
+    pub uploads: u32,
+    /// The part of `bytes` that only reports keep.
+    #[prost(uint64, tag = "4")]
+    pub withdrawn_bytes: u64,
+}
+
+impl MediaUsage {
+    /// Checks that one more upload fits.
+    ///
+    /// # Errors
+    /// A refusal that names the limit.
+    pub fn admits(&self, size_bytes: u64, quota_bytes: u64) -> Result<(), Refusal> {
+        let used = self.bytes;
+        let (code, message) = if used
+            .checked_add(size_bytes)
+            .is_none_or(|sum| sum > quota_bytes)
+        {
+            let used = used.saturating_sub(self.withdrawn_bytes);
+            let message = format!(
+                "the file has {size_bytes} bytes, and {used} of the quota of {quota_bytes} are in use: \
+                 delete files or unfinished uploads"
+            );
+            (Code::QuotaExceeded, message)
+        } else if self.files >= MAX_FILES {
+            (
+                Code::QuotaExceeded,
+                format!("a user has at most {MAX_FILES} files: delete some"),
+            )
+        } else if self.uploads >= MAX_UPLOADS {
+            let message = format!(
+                "a user has at most {MAX_UPLOADS} unfinished uploads: finish or delete some"
+            );
+            (Code::LimitExceeded, message)
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::new(code, message))
+    }
+}

@@ -1,0 +1,143 @@
+//! The keys and values of the rows that hold a user's account.
+
+use bytes::Bytes;
+use chat_proto::ids::{ConversationId, DeviceId, UserId};
+use prost::Message;
+
+use super::family::{DATUM, DATUM_VERSION, DEVICE_NAME, PROFILE_FIELDS, REVOKED_DEVICE};
+use super::keys::Values as _;
+use crate::replication::store::{Key, ReadRows, Unreadable};
+
+/// The profile fields of a user.
+#[must_use]
+pub fn profile_fields_key(user: UserId) -> Key {
+    Key::new(user.key().0, PROFILE_FIELDS, &[])
+}
+
+/// The tombstone of a revoked device.
+#[must_use]
+pub fn revoked_device_key(user: UserId, device: DeviceId) -> Key {
+    Key::new(user.key().0, REVOKED_DEVICE, &device.0.to_be_bytes())
+}
+
+/// The name of a device.
+#[must_use]
+pub fn device_name_key(user: UserId, device: DeviceId) -> Key {
+    Key::new(user.key().0, DEVICE_NAME, &device.0.to_be_bytes())
+}
+
+/// The counters of a user's account data.
+#[must_use]
+pub fn data_head_key(user: UserId) -> Key {
+    Key::new(user.key().0, DATUM, &[])
+}
+
+/// One key of the account data. The key is hashed, because it may be longer than a sub-key.
+#[must_use]
+pub fn datum_key(user: UserId, conversation: ConversationId, key: &str) -> Key {
+    let mut sub = [0; 24];
+    sub[..8].copy_from_slice(&conversation.0.to_be_bytes());
+    sub[8..].copy_from_slice(&blake3::hash(key.as_bytes()).as_bytes()[..16]);
+    Key::new(user.key().0, DATUM, &sub)
+}
+
+/// The key that a version of the account data changed.
+#[must_use]
+pub fn datum_version_key(user: UserId, version: u64) -> Key {
+    Key::new(user.key().0, DATUM_VERSION, &version.to_be_bytes())
+}
+
+/// The fields of a profile that can change.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ProfileFields {
+    /// The name that clients show.
+    #[prost(string, tag = "1")]
+    pub display_name: String,
+    /// The address of the user's picture.
+    #[prost(string, tag = "2")]
+    pub avatar_url: String,
+    /// Text that only the app interprets.
+    #[prost(string, tag = "3")]
+    pub custom: String,
+    /// Counts the changes.
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
+}
+
+/// The tombstone of a device.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RevokedDevice {
+    /// When the device was revoked, in ms since 1970.
+    #[prost(uint64, tag = "1")]
+    pub revoked_ms: u64,
+}
+
+/// The name that a device gave itself.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DeviceName {
+    /// The name from the latest HELLO that had one.
+    #[prost(string, tag = "1")]
+    pub name: String,
+}
+
+/// The counters of a user's account data.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct DataHead {
+    /// The version of the newest change.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The number of keys that have a value.
+    #[prost(uint32, tag = "2")]
+    pub keys: u32,
+    /// The rows of keys that were deleted up to this version are gone.
+    #[prost(uint64, tag = "3")]
+    pub forgotten_version: u64,
+}
+
+/// The value of one key. A deleted key keeps its row for a while, so that other devices learn of the deletion.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Datum {
+    /// The value, or empty if the key was deleted.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub value: Bytes,
+    /// The version that set it.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+
+/// An index row that names the key which a version changed.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DatumOf {
+    /// The conversation, or 0 for the account.
+    #[prost(fixed64, tag = "1")]
+    pub conversation: u64,
+    /// The key.
+    #[prost(string, tag = "2")]
+    pub key: String,
+}
+
+/// The row that says whether a user has muted a conversation.
+#[must_use]
+pub fn muted_key(user: UserId, conversation: ConversationId) -> Key {
+    datum_key(user, conversation, "muted")
+}
+
+/// Whether a user has muted a conversation.
+pub fn is_muted(
+    store: &impl ReadRows,
+    user: UserId,
+    conversation: ConversationId,
+) -> Result<bool, Unreadable> {
+    is_set(store, user, conversation, "muted")
+}
+
+/// Whether a key of the account data has a value.
+pub(crate) fn is_set(
+    store: &impl ReadRows,
+    user: UserId,
+    conversation: ConversationId,
+    key: &str,
+) -> Result<bool, Unreadable> {
+    let datum = store.load::<Datum>(&datum_key(user, conversation, key))?;
+    Ok(datum.is_some_and(|it| !it.value.is_empty()))
+}
