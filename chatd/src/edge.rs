@@ -2,23 +2,23 @@
 //! a session over WebSocket or QUIC.
 //!
 //! Each connection is one task. Messages from shard threads wait in its bounded mailbox
-//! (`crate::mailboxes`). Its requests go to the shard threads through a bounded queue, which may
+//! (`crate::shards::mailboxes`). Its requests go to the shard threads through a bounded queue, which may
 //! refuse them.
 
 pub(crate) mod admission;
 pub(crate) mod auth;
 pub(crate) mod balance;
-pub(crate) mod connection;
+mod connection;
 mod deliveries;
-pub(crate) mod health;
+mod health;
 pub(crate) mod heartbeat;
 pub(crate) mod listeners;
 mod meter;
+pub(crate) mod overload;
 pub(crate) mod page;
 mod proxy;
 pub(crate) mod quic;
-mod shared;
-pub(crate) mod tls;
-pub(crate) mod transport;
+pub(crate) mod shared;
+mod transport;
 mod voice;
 pub mod websocket;

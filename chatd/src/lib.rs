@@ -4,40 +4,23 @@
 //! `chatd-core` makes the decisions and `logstore` stores the data. This crate adds sockets, threads
 //! and clocks. The binary is a thin wrapper around this library, so that tests and tools use the same
 //! parts.
+//!
+//! The modules are layers, and each uses only those before it: `base`, `settings`, `telemetry`, `shards`,
+//! `object_storage`, `peer`, `workers`, `edge`, `http` and `server`.
 
-mod admin;
-mod api;
-mod api_key;
-mod app_json;
-mod backup;
-mod caller;
-mod clock;
-mod directory;
+mod base;
 pub mod edge;
-mod erasure;
-mod file_descriptors;
-mod grace;
-mod key_file;
-pub mod logging;
-mod mailboxes;
-mod media;
-mod metrics;
-mod overload;
-mod ownership;
+mod http;
+mod object_storage;
 mod peer;
-mod planted;
-mod private_dir;
-mod ranking;
-mod refusals;
 pub mod server;
 pub mod settings;
 mod shards;
-mod watchdog;
-mod webhooks;
+pub mod telemetry;
+mod workers;
 
-pub use backup::{
-    encryption::BackupKeyError,
-    offline::{list_backups, verify_backup},
-};
-pub use metrics::reference as metrics_reference;
-pub use overload::{allocator::return_freed_memory, monitor::anonymous_bytes};
+pub use base::allocator::return_freed_memory;
+pub use edge::overload::monitor::anonymous_bytes;
+pub use object_storage::backup::offline::{list_backups, verify_backup};
+pub use object_storage::backup_format::encryption::BackupKeyError;
+pub use telemetry::metrics::reference as metrics_reference;

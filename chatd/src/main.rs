@@ -5,10 +5,10 @@
 
 use std::{io::Write as _, process::ExitCode};
 
-use chatd::{
-    logging, server,
-    settings::{self, LogFormat, Settings, Sources, automatic, flags::Flags},
-};
+use chatd::server;
+use chatd::settings::flags::Flags;
+use chatd::settings::{self, LogFormat, Settings, Sources, automatic};
+use chatd::telemetry::logging;
 use clap::Parser as _;
 use rustix::fs::Mode;
 

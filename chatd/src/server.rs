@@ -14,8 +14,8 @@ mod apps;
 mod authentication;
 pub mod check;
 mod cluster;
-pub(crate) mod crash_report;
-pub(crate) mod data;
+mod crash_report;
+mod data;
 pub mod dev_cluster;
 mod erasure_list;
 pub mod keys;
@@ -43,43 +43,35 @@ use chatd_core::session::{AppRateLimiter, SessionSettings};
 use logstore::segment::MapLimits;
 use tokio_rustls::TlsAcceptor;
 
-use self::{
-    announcement::{Listening, announce},
-    crash_report::CrashReporter,
-    data::Data,
-    process::Stop,
-};
-use crate::{
-    admin::{
-        audit,
-        drain::Drain,
-        port,
-        state::{Admin, Parts},
-    },
-    caller::Caller,
-    edge::{
-        admission::{Admission, Caps},
-        auth::Authenticator,
-        connection::Shared,
-        heartbeat::Heartbeat,
-        listeners::{self, Bound, Edge, Listeners},
-        page::Page,
-        quic,
-        tls::{self, Certificate, Files},
-        websocket::upgrade,
-    },
-    file_descriptors::{self, Needs},
-    mailboxes::{Bounds, Sessions, Signal},
-    media::Media,
-    metrics::Metrics,
-    overload::{self, backends::Backends},
-    ownership::Ownership,
-    peer::{ClusterConfig, Membership},
-    private_dir::PrivateDir,
-    settings::Settings,
-    shards::{Join, Shards},
-    watchdog::{self, Watchdog},
-};
+use self::announcement::{Listening, announce};
+use self::crash_report::CrashReporter;
+use self::data::Data;
+use self::process::Stop;
+use crate::base::file_descriptors::{self, Needs};
+use crate::base::private_dir::PrivateDir;
+use crate::base::tls::{self, Certificate, Files};
+use crate::base::watchdog::{self, Watchdog};
+use crate::edge::admission::{Admission, Caps};
+use crate::edge::auth::Authenticator;
+use crate::edge::heartbeat::Heartbeat;
+use crate::edge::listeners::{self, Bound, Edge, Listeners};
+use crate::edge::page::Page;
+use crate::edge::shared::Shared;
+use crate::edge::websocket::upgrade;
+use crate::edge::{overload, quic};
+use crate::http::admin::drain::Drain;
+use crate::http::admin::state::{Admin, Parts};
+use crate::http::admin::{audit, port};
+use crate::object_storage::media::Media;
+use crate::object_storage::ownership::Ownership;
+use crate::peer::{ClusterConfig, Membership};
+use crate::settings::Settings;
+use crate::shards::Shards;
+use crate::shards::caller::Caller;
+use crate::shards::caller::backends::Backends;
+use crate::shards::mailboxes::{Bounds, Sessions, Signal};
+use crate::shards::start::Join;
+use crate::telemetry::metrics::Metrics;
 
 /// How often a shutdown checks whether all sessions have closed.
 const DRAIN_STEP: Duration = Duration::from_millis(20);
@@ -123,8 +115,10 @@ async fn serve(settings: &Settings, listens: impl FnOnce(Listening)) -> Result<(
         admin: node.admin_address,
         data: settings.data.clone(),
     });
-    tokio::spawn(crate::admin::clock_jumps::watch(Arc::clone(&node.admin)));
-    tokio::spawn(crate::admin::client_balance::run(
+    tokio::spawn(crate::http::admin::clock_jumps::watch(Arc::clone(
+        &node.admin,
+    )));
+    tokio::spawn(crate::http::admin::client_balance::run(
         Arc::clone(&node.admin),
         node.shards.clone(),
         settings.edge.rebalance_per_second,
@@ -212,7 +206,10 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         limits: settings.protocol_limits(),
     }));
     let disk = admin.parts.gauges.data.clone();
-    tokio::spawn(crate::admin::gauges::watch_disk(disk, Arc::clone(&metrics)));
+    tokio::spawn(crate::http::admin::gauges::watch_disk(
+        disk,
+        Arc::clone(&metrics),
+    ));
     admin_port::serve(settings, admin_listener, &admin)?;
     tracing::info!(address = %admin_address, "the admin port answers; the WAL is read next");
     if cluster::is_removed(&data)? {

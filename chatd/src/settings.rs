@@ -11,6 +11,7 @@ mod check;
 mod file;
 pub mod flags;
 mod reference;
+pub(crate) mod signer;
 pub mod table;
 mod value;
 mod yaml;
@@ -22,8 +23,8 @@ pub use reference::reference;
 pub use table::Settings;
 pub use value::{LogFormat, Loss, RestoreMode};
 
-use table::{Row, TABLE};
-use value::Raw;
+use self::table::{Row, TABLE};
+use self::value::Raw;
 
 /// The prefix of the environment variables.
 const PREFIX: &str = "CHATD_";

@@ -7,25 +7,16 @@
 //! Sessions reach the shards through [`Shards::submit`], and shards reach sessions through
 //! [`Sessions::send`]. These two calls are the boundary between the async tasks and the threads.
 
-use std::{
-    fs::{File, OpenOptions},
-    io::BufWriter,
-    path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
-    thread::JoinHandle,
+use std::sync::{
+    Arc, MutexGuard, PoisonError,
+    atomic::{AtomicBool, Ordering},
 };
 
 use arc_swap::ArcSwap;
-use chat_admin::{DownShard, SegmentList};
+use chat_admin::SegmentList;
 use chat_node::{
-    message::{ToLog, ToWorker},
+    message::ToWorker,
     peers::{Forwarded, Peers},
-    preparer::Prepare,
-    reader::Read,
-    startup::{self, Hooks},
 };
 use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::replication::placement::map::{SYSTEM, ShardMap};
@@ -34,41 +25,28 @@ use chatd_core::replication::topology::change::TopologyChange;
 use chatd_core::rpc::request::ToShard;
 use chatd_core::rpc::session::ToSession;
 use chatd_core::runtime::{
-    ChangeOutcome, Counters, HostSettings, MemoryUse, ThrottledConversations, ToHost,
-    TopologyOutcome,
+    ChangeOutcome, MemoryUse, ThrottledConversations, ToHost, TopologyOutcome,
 };
 use chatd_core::schema::settings::SettingsChange;
 use chatd_core::shard::audit::{WalkPage, WalkRequest};
-use commit::LogThread;
-use crossbeam_channel::{Receiver, Sender, bounded};
-use flusher::FlushThread;
-use load::Load;
-use logstore::{
-    segment::SegmentFiles,
-    storage::observed::{Observed, Observer},
-};
-use merger::MergeThread;
-use shared::{Shared, ToThread, shard_thread};
-use standby::Standby;
-use thread::Thread;
-use tokio::sync::{Notify, watch};
-use wake::Sleepers;
+use logstore::segment::SegmentFiles;
+use tokio::sync::watch;
 
-use crate::{
-    clock,
-    mailboxes::{Mailbox, Sessions},
-    metrics::{Metrics, load_source::LoadSource},
-    overload::memory_limit,
-    planted,
-    watchdog::{self, Role, Watchdog},
-};
+use self::mailboxes::Mailbox;
+use self::shared::{Shared, ToThread};
+use self::standby::Standby;
+use crate::base::{clock, memory_limit};
+use crate::telemetry::metrics::load_source::LoadSource;
 
+pub(crate) mod caller;
 mod commit;
 mod corruption;
 mod cuts;
+pub(crate) mod erasures;
 mod flusher;
 mod inline_commit;
 mod load;
+pub(crate) mod mailboxes;
 mod merger;
 mod moves;
 mod priority;
@@ -78,31 +56,15 @@ mod scrub_positions;
 mod segments;
 mod shared;
 mod standby;
+pub(crate) mod start;
 mod status;
 mod storage;
 mod summary;
 mod thread;
 mod wake;
 
-pub(crate) use shared::StartError;
 pub(crate) use status::NodeStatus;
 pub(crate) use summary::{ReplicaSummary, SplitLimits, Summary};
-
-/// The configuration from which a node's shards are started.
-pub struct Config {
-    /// The storage and shard configuration.
-    pub node: startup::Config,
-    /// How fast the node verifies its segments. 0 turns the scrub off.
-    pub scrub_bytes_per_second: u64,
-    /// A file that receives the size of each WAL write, one per line.
-    pub trace_log_writes: Option<PathBuf>,
-    /// The most bytes of messages and log entries that wait for the shard threads.
-    pub max_queued_bytes: usize,
-    /// The watchdog that monitors the threads.
-    pub watchdog: Arc<Watchdog>,
-    /// The other nodes of the cluster.
-    pub peers: Arc<Peers>,
-}
 
 /// A handle to the shards of this node. It is cheap to clone.
 #[derive(Clone)]
@@ -118,102 +80,7 @@ pub struct Shards {
     pub(crate) files: Arc<SegmentFiles>,
 }
 
-/// The handles with which the threads are stopped and joined.
-pub struct Join {
-    shared: Arc<Shared>,
-    log: Sender<ToLog>,
-    shard_threads: Vec<JoinHandle<()>>,
-    log_thread: JoinHandle<()>,
-    flush_thread: JoinHandle<()>,
-    transfer_thread: JoinHandle<()>,
-    merge_thread: JoinHandle<()>,
-    pool_thread: JoinHandle<()>,
-    reader_threads: Vec<JoinHandle<()>>,
-}
-
 impl Shards {
-    fn new(
-        shared: &Arc<Shared>,
-        map: Arc<ShardMap>,
-        host: HostSettings,
-        files: Arc<SegmentFiles>,
-    ) -> Self {
-        Self {
-            shared: Arc::clone(shared),
-            map: Arc::new(ArcSwap::new(map)),
-            is_doubling: Arc::default(),
-            memory: host.memory,
-            throttled: host.throttled,
-            load_sources: Arc::default(),
-            files,
-        }
-    }
-
-    /// Opens the data directory, recovers it, and starts the threads. It returns before the shards
-    /// have replayed their logs, which [`NodeStatus::ready`] reports.
-    ///
-    /// # Errors
-    /// [`StartError`] if the data directory cannot be used or a thread cannot be spawned.
-    pub fn start(
-        config: Config,
-        sessions: Arc<Sessions>,
-        metrics: Arc<Metrics>,
-    ) -> Result<(Self, Join), StartError> {
-        let Parts {
-            shards,
-            threads,
-            log_thread,
-            log,
-            flusher,
-            transfers,
-            merger,
-            pool_queue,
-            readers_queue,
-            searchers_queue,
-        } = Parts::new(config, sessions, metrics)?;
-        let shared = Arc::clone(&shards.shared);
-        let trails: Vec<_> = threads
-            .iter()
-            .map(|it| it.worker.host().panic_context())
-            .collect();
-        let threads: Vec<_> = threads.into_iter().map(Mutex::new).map(Arc::new).collect();
-        let lent: Vec<_> = threads.iter().map(Arc::downgrade).collect();
-        let log_thread = shared.spawn(Role::Log, Arc::default(), move || log_thread.run(&lent))?;
-        let flush_thread = shared.spawn(Role::Flush, Arc::default(), move || flusher.run())?;
-        let transfer_thread = shared.spawn(Role::Transfer, Arc::default(), || {
-            priority::lower(priority::TRANSFER);
-            transfers.run();
-        })?;
-        let merge_thread = shared.spawn(Role::Merge, Arc::default(), move || merger.run())?;
-        let (pool_log, pool_shared) = (log.clone(), Arc::clone(&shared));
-        let prepare = move || commit::prepare_files(&pool_queue, &pool_log, &pool_shared);
-        let pool_thread = shared.spawn(Role::Pool, Arc::default(), prepare)?;
-        let reader_threads =
-            readers::start(&readers_queue, &searchers_queue, threads.len(), &shared)?;
-        let shard_threads = threads
-            .into_iter()
-            .zip(trails)
-            .enumerate()
-            .map(|(index, (thread, panic_context))| {
-                shared.spawn(shard_thread(index), panic_context, move || {
-                    Thread::run(&thread)
-                })
-            })
-            .collect::<Result<_, _>>()?;
-        let join = Join {
-            shared,
-            log,
-            shard_threads,
-            log_thread,
-            flush_thread,
-            transfer_thread,
-            merge_thread,
-            pool_thread,
-            reader_threads,
-        };
-        Ok((shards, join))
-    }
-
     /// Routes a session's request to the leader of its shard. It never blocks.
     ///
     /// # Errors
@@ -498,218 +365,6 @@ impl Shards {
         }
         self.shared
             .ask(thread, |answer| ToThread::Walk(request, answer))
-    }
-}
-
-/// The state of each thread before it is spawned. Tests step these parts on a single thread.
-struct Parts {
-    shards: Shards,
-    threads: Vec<Thread>,
-    log_thread: LogThread,
-    log: Sender<ToLog>,
-    flusher: FlushThread,
-    transfers: FlushThread,
-    merger: MergeThread,
-    pool_queue: Receiver<Prepare>,
-    readers_queue: Receiver<Read>,
-    searchers_queue: Receiver<Read>,
-}
-
-const HOOKS: Hooks = Hooks {
-    opens: watchdog::about,
-    applies: planted::apply,
-};
-
-impl Parts {
-    fn new(
-        config: Config,
-        sessions: Arc<Sessions>,
-        metrics: Arc<Metrics>,
-    ) -> Result<Self, StartError> {
-        let Config {
-            node: mut config,
-            scrub_bytes_per_second,
-            trace_log_writes,
-            max_queued_bytes,
-            watchdog,
-            peers,
-        } = config;
-        config.storage = Arc::new(Observed::new(config.storage, Arc::new(DiskCalls)));
-        let mut node = startup::open(&config, clock::now(), HOOKS)?;
-        scrub_positions::resume(&mut node.workers, scrub_bytes_per_second, &*config.storage);
-        report_removed(node.removed.len());
-        let host = node.workers[0].host().settings().clone();
-        let files = Arc::clone(node.workers[0].segment_files());
-        let trace = open_trace(trace_log_writes.as_deref())?;
-        let channels = node.workers.iter().map(|_| bounded(node.queues.worker));
-        let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
-        let (bounds, log_began_at) = (node.queues, node.log.stats().next_lsn.saturating_sub(2));
-        let shared = Arc::new(Shared {
-            memory: Arc::clone(&host.memory),
-            snapshots: node.snapshots,
-            queued_bytes: AtomicUsize::new(0),
-            max_queued_bytes,
-            scrub_positions: scrub_positions::ScrubPositions::default(),
-            node: config.host.node,
-            sessions,
-            peers,
-            metrics,
-            queues,
-            bounds,
-            sleepers: Sleepers::new(node.workers.len()),
-            disk_full: AtomicBool::new(node.disk_full),
-            renews: AtomicBool::new(node.losses.are_untold()),
-            stopping: AtomicBool::new(false),
-            skips_flushes: AtomicBool::new(false),
-            failed: AtomicBool::new(false),
-            failure: OnceLock::new(),
-            failure_told: Notify::new(),
-            down: Mutex::new(node.down.into_iter().map(report_down).collect()),
-            corrupt: corruption::CorruptSegments::default(),
-            watchdog,
-            standby: Mutex::default(),
-            disk: Arc::clone(&config.storage),
-            purged_round: 0.into(),
-            committed_topology: watch::Sender::default(),
-            load: Load::new(node.workers.len(), log_began_at),
-        });
-
-        // Droppable messages fill at most half of a queue. In inline mode the WAL thread would
-        // otherwise wait for itself, or for a flush.
-        let (log_sender, log_queue) = bounded(2 * bounds.log);
-        let (flusher, flusher_queue) = bounded(2 * bounds.flusher);
-        let (transfers, transfer_queue) = bounded(2 * bounds.flusher);
-        let (merger, merger_queue) = bounded(bounds.merger);
-        let (pool, pool_queue) = bounded(bounds.preparer);
-        let (readers, readers_queue) = bounded(bounds.readers);
-        let (searchers, searchers_queue) = bounded(bounds.readers);
-        // Only the shard threads keep senders, so the flush and reader threads exit with the last of them.
-        let threads = receivers.into_iter().zip(node.workers).enumerate();
-        let threads = threads.map(|(index, (queue, worker))| Thread {
-            index,
-            worker,
-            queue,
-            log: log_sender.clone(),
-            flusher: flusher.clone(),
-            transfers: transfers.clone(),
-            merger: merger.clone(),
-            readers: readers.clone(),
-            searchers: searchers.clone(),
-            shared: Arc::clone(&shared),
-            outputs: Vec::new(),
-            counted: Counters::default(),
-            stop_ms: None,
-        });
-        let threads = threads.collect();
-        let log_thread = LogThread::new(node.log, log_queue, pool, Arc::clone(&shared), trace);
-        Ok(Self {
-            shards: Shards::new(&shared, node.map, host, files),
-            threads,
-            log_thread,
-            log: log_sender.clone(),
-            merger: MergeThread {
-                queue: merger_queue,
-                merger: node.merger,
-                log: log_sender.clone(),
-                shared: Arc::clone(&shared),
-            },
-            transfers: FlushThread::new(
-                transfer_queue,
-                log_sender.clone(),
-                Arc::clone(&shared),
-                None,
-            ),
-            flusher: FlushThread::new(flusher_queue, log_sender, shared, Some(node.losses)),
-            pool_queue,
-            readers_queue,
-            searchers_queue,
-        })
-    }
-}
-
-impl Join {
-    /// Makes [`Self::stop`] leave the memtables to the next start.
-    pub fn skip_flushes(&self) {
-        self.shared.skips_flushes.store(true, Ordering::Release);
-    }
-
-    /// Lets the shard threads finish their current work, syncs the WAL, and joins all threads. After
-    /// a failure they have already exited.
-    ///
-    /// The time is bounded whatever the state of the WAL. Shard threads abandon flushes and
-    /// unacknowledged commits after a few seconds. Flushes that have not begun by then run after the next
-    /// start.
-    pub fn stop(self) {
-        self.shared.stopping.store(true, Ordering::Release);
-        self.shared.watchdog.ask_to_end();
-        for thread in 0..self.shared.threads() {
-            self.shared.send_to_thread(thread, ToThread::Stop);
-        }
-        for thread in self.shard_threads {
-            join(thread);
-        }
-        self.shared.skips_flushes.store(true, Ordering::Release);
-        // The flush and reader threads exit when their last sender is dropped, and the pool thread
-        // exits with the WAL thread.
-        join(self.flush_thread);
-        join(self.transfer_thread);
-        join(self.merge_thread);
-        for thread in self.reader_threads {
-            join(thread);
-        }
-        self.shared.send_to_log(&self.log, ToLog::Stop);
-        drop(self.log);
-        join(self.log_thread);
-        join(self.pool_thread);
-    }
-}
-
-fn report_removed(files: usize) {
-    if files > 0 {
-        tracing::info!(
-            files,
-            "removed unfinished segments that a crash left behind"
-        );
-    }
-}
-
-fn report_down(down: startup::Down) -> DownShard {
-    tracing::error!(shard = down.shard, reason = down.reason, "a shard is down");
-    DownShard {
-        shard: down.shard,
-        reason: down.reason,
-    }
-}
-
-fn open_trace(path: Option<&Path>) -> Result<Option<BufWriter<File>>, StartError> {
-    let Some(path) = path else {
-        return Ok(None);
-    };
-    let opened = OpenOptions::new().create(true).append(true).open(path);
-    let file = opened.map_err(|source| StartError::Io {
-        what: "the file in log.trace_writes cannot be opened",
-        source,
-    })?;
-    Ok(Some(BufWriter::new(file)))
-}
-
-fn join(thread: JoinHandle<()>) {
-    let name = thread.thread().name().unwrap_or_default().to_owned();
-    if thread.join().is_err() {
-        tracing::error!(name, "a thread has panicked");
-    }
-}
-
-/// Tells the watchdog when a thread is in a disk call.
-struct DiskCalls;
-
-impl Observer for DiskCalls {
-    fn begins(&self) {
-        watchdog::disk_begins();
-    }
-
-    fn ends(&self) {
-        watchdog::disk_ends();
     }
 }
 

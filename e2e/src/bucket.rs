@@ -7,7 +7,7 @@ use chat_tests::s3::{self, S3Server};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::{io::copy_bidirectional, net::TcpStream, runtime::Runtime};
 
-use crate::{kube::Kube, scenarios::Skip};
+use crate::{kube::Kube, skip::Skip};
 
 pub(crate) struct Bucket {
     /// The URL of the server inside the cluster.

@@ -13,6 +13,7 @@ mod load;
 mod operator;
 mod runner;
 mod scenarios;
+mod skip;
 
 use std::process::ExitCode;
 

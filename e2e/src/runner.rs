@@ -4,12 +4,7 @@ use std::{path::PathBuf, process::ExitCode, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{
-    harness::Harness,
-    images::Images,
-    kube::Kube,
-    scenarios::{ALL, Skip},
-};
+use crate::{harness::Harness, images::Images, kube::Kube, scenarios::ALL, skip::Skip};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {

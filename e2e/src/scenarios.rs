@@ -14,11 +14,9 @@ mod releases;
 mod replay;
 mod rolls;
 
-use std::fmt;
-
 use anyhow::{Result, ensure};
 
-use crate::harness::Harness;
+use crate::{harness::Harness, skip::Skip};
 
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
@@ -79,16 +77,6 @@ pub(crate) const ALL: &[Scenario] = &[
     scenario("lost-namespace", releases::lost_namespace, "One set of values serves the first install, kept volumes and a lost namespace."),
     scenario("operator-memory", figures::operator_memory, "Measures the operator's memory with 200 ChatClusters."),
 ];
-
-/// The error of a scenario that cannot run here.
-#[derive(Debug)]
-pub(crate) struct Skip(pub(crate) String);
-
-impl fmt::Display for Skip {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// Skips the scenario on any cluster but the local one.
 fn needs_local(harness: &Harness, because: &str) -> Result<()> {

@@ -65,7 +65,7 @@ pub fn configure_placed(
     Ok(nodes)
 }
 
-/// Writes what `chatd/src/peer/bootstrap/cluster_config.rs` reads into each node's data directory.
+/// Writes what `chatd/src/peer/membership/cluster_config.rs` reads into each node's data directory.
 /// `place` returns the nodes of a shard, with the preferred leader first.
 ///
 /// # Errors

@@ -27,14 +27,10 @@ use std::{
 
 use ipnet::IpNet;
 
-use self::{
-    addresses::{Addresses, key},
-    unauthenticated::{Eviction, Seat, Unauthenticated},
-};
-use crate::{
-    metrics::{Metrics, Reason},
-    refusals::{Cause, causes},
-};
+use self::addresses::{Addresses, key};
+use self::unauthenticated::{Eviction, Seat, Unauthenticated};
+use crate::telemetry::metrics::{Metrics, Reason};
+use crate::telemetry::refusals::{Cause, causes};
 
 /// A new connection cannot be evicted for this long, which allows a few round trips.
 const GRACE_MS: u64 = 1_000;

@@ -15,7 +15,6 @@ pub(crate) mod source;
 use std::{
     fmt::Write as _,
     net::IpAddr,
-    str::FromStr,
     sync::{
         Arc, Once,
         atomic::{AtomicUsize, Ordering},
@@ -34,17 +33,14 @@ use chatd_core::base::time::Now;
 use chatd_core::rpc::session::Identity;
 use tokio::sync::Semaphore;
 
-use self::{
-    issuer::Issuer,
-    jwt::{Claims, Jwt},
-    keys::Keys,
-    refresh::{Freshness, Refresh},
-    rejection::Rejection,
-};
-use crate::{
-    clock,
-    metrics::{Metrics, Reason},
-};
+use self::issuer::Issuer;
+use self::jwt::{Claims, Jwt};
+use self::keys::Keys;
+use self::refresh::{Freshness, Refresh};
+use self::rejection::Rejection;
+use crate::base::clock;
+use crate::settings::signer::Signer;
+use crate::telemetry::metrics::{Metrics, Reason};
 
 /// Logins that wait for their turn at most; one more is OVERLOADED.
 const WAITING: usize = 4_096;
@@ -80,54 +76,6 @@ pub(crate) struct Rules {
     pub reloads_keys: bool,
     /// The issuer of the server API's tokens.
     pub issuer: Option<Arc<Issuer>>,
-}
-
-/// A key or an issuer that may sign tokens of an app.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Signer {
-    /// The app; `*` stands for every one.
-    pub app: String,
-    /// The key or issuer that may sign.
-    pub by: By,
-}
-
-/// The signer that a rule names: a key or an issuer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum By {
-    /// The key of this name.
-    Key(String),
-    /// The issuer of this name, with any key.
-    Issuer(String),
-}
-
-impl Signer {
-    fn covers(&self, app: &str, kid: Option<&str>, issuer: Option<&str>) -> bool {
-        (self.app == "*" || self.app == app)
-            && match &self.by {
-                By::Key(key) => kid == Some(key),
-                By::Issuer(name) => issuer == Some(name),
-            }
-    }
-}
-
-impl FromStr for Signer {
-    type Err = ();
-
-    /// `<app>=kid:<key>` or `<app>=iss:<issuer>`.
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let by_key = text.split_once("=kid:");
-        let by_issuer = text.split_once("=iss:");
-        let (app, by) = match (by_key, by_issuer) {
-            (Some((app, key)), None) if !key.is_empty() => (app, By::Key(key.into())),
-            (None, Some((app, name))) if !name.is_empty() => (app, By::Issuer(name.into())),
-            _ => return Err(()),
-        };
-        let app = Some(app).filter(|app| !app.is_empty()).ok_or(())?;
-        Ok(Self {
-            app: app.into(),
-            by,
-        })
-    }
 }
 
 /// Verifies clients' tokens, with a bound on concurrent verifications.

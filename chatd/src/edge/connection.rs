@@ -27,19 +27,14 @@ use chatd_core::rpc::session::{Identity, Origin, ToSession};
 use chatd_core::runtime::step_session;
 use chatd_core::session::{Input, Output, Session, SessionSettings};
 
-use super::{
-    admission::ConnectionSlot,
-    deliveries::Deliveries,
-    transport::{Arrival, Transport, Unfinished, too_much_before_welcome},
-    voice,
-};
-use crate::{
-    clock,
-    mailboxes::{Registration, Signal},
-    metrics::{Closed, Transport as TransportLabel},
-    planted,
-    refusals::causes,
-};
+use super::admission::ConnectionSlot;
+use super::deliveries::Deliveries;
+use super::transport::{Arrival, Transport, Unfinished, too_much_before_welcome};
+use super::voice;
+use crate::base::{clock, planted};
+use crate::shards::mailboxes::{Registration, Signal};
+use crate::telemetry::metrics::{Closed, Transport as TransportLabel};
+use crate::telemetry::refusals::causes;
 
 pub(crate) use super::shared::Shared;
 

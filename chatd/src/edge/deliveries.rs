@@ -7,7 +7,8 @@
 
 use chat_proto::event::{Event, Kind};
 
-use crate::{clock, metrics::Histogram};
+use crate::base::clock;
+use crate::telemetry::metrics::Histogram;
 
 /// The timestamps of events that are queued but not yet written. The connection's output limit bounds
 /// them.
@@ -20,7 +21,7 @@ pub(super) struct Deliveries {
 
 impl Deliveries {
     /// Starts measuring for a connection that opened at this time.
-    pub(super) const fn new(began_unix_ms: u64) -> Self {
+    pub(crate) const fn new(began_unix_ms: u64) -> Self {
         Self {
             began_unix_ms,
             queued: Vec::new(),

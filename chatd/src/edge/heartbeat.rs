@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering};
 
 use chat_proto::ids::SessionId;
 
-use crate::clock;
-use crate::mailboxes::{Mailbox, Sessions, Signal};
+use crate::base::clock;
+use crate::shards::mailboxes::{Mailbox, Sessions, Signal};
 
 /// The span of a wheel in seconds. A later deadline is entered in the last slot and moved from there.
 pub(crate) const SLOTS: usize = 512;

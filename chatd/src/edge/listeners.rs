@@ -21,22 +21,16 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_rustls::TlsAcceptor;
 
-use super::{
-    admission::{Admission, ConnectionSlot, SlotWatch, Source},
-    connection::{Connection, Shared},
-    quic::{
-        self, Quic,
-        anti_amplification::{AmplificationLimiter, Handshake, UnvalidatedAddresses},
-        migration::{self, CountingRuntime},
-    },
-    tls,
-    websocket::upgrade::Rules,
-};
-use crate::{
-    clock,
-    refusals::{Refusals, causes},
-    watchdog::Watchdog,
-};
+use super::admission::{Admission, ConnectionSlot, SlotWatch, Source};
+use super::connection::Connection;
+use super::quic::anti_amplification::{AmplificationLimiter, Handshake, UnvalidatedAddresses};
+use super::quic::migration::{self, CountingRuntime};
+use super::quic::{self, Quic};
+use super::shared::Shared;
+use super::websocket::upgrade::Rules;
+use crate::base::watchdog::Watchdog;
+use crate::base::{clock, tls};
+use crate::telemetry::refusals::{Refusals, causes};
 
 /// Connections that the kernel keeps until they are accepted.
 const BACKLOG: i32 = 4_096;
@@ -449,7 +443,8 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::edge::{meter::Metered, websocket::WebSocket};
+    use crate::edge::meter::Metered;
+    use crate::edge::websocket::WebSocket;
 
     #[test]
     fn the_wildcards_of_both_families_share_a_port() {

@@ -6,8 +6,8 @@
 //! KiB to the client are unacknowledged, and at most [`BULK_FRAMES`] pages wait. At these bounds the
 //! client's requests are not read.
 
-pub(crate) mod anti_amplification;
-pub(crate) mod migration;
+pub(super) mod anti_amplification;
+pub(super) mod migration;
 
 use std::{
     collections::VecDeque,

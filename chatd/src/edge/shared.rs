@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use chatd_core::session::SessionSettings;
 
-use super::{auth::Authenticator, heartbeat::Heartbeat};
-use crate::{mailboxes::Sessions, metrics::Metrics, shards::Shards, webhooks::hook::Hooks};
+use super::auth::Authenticator;
+use super::heartbeat::Heartbeat;
+use crate::shards::Shards;
+use crate::shards::mailboxes::Sessions;
+use crate::telemetry::metrics::Metrics;
+use crate::workers::webhooks::hook::Hooks;
 
 /// The state that all connections of a node share.
 pub(crate) struct Shared {
@@ -18,7 +22,7 @@ pub(crate) struct Shared {
     /// The verifier of tokens.
     pub authenticator: Arc<Authenticator>,
     /// The service that answers media requests.
-    pub media: Arc<crate::media::Media>,
+    pub media: Arc<crate::object_storage::media::Media>,
     /// The apps' hooks before sending.
     pub hooks: Arc<Hooks>,
     /// The node's metrics.

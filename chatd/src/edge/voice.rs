@@ -4,10 +4,9 @@ use chat_proto::frame::Body;
 use chatd_core::session::{Input, VoiceOutput};
 
 use super::transport::Transport;
-use crate::{
-    mailboxes::Mailbox,
-    metrics::{Reason, voice::VoiceMetrics},
-};
+use crate::shards::mailboxes::Mailbox;
+use crate::telemetry::metrics::Reason;
+use crate::telemetry::metrics::voice::VoiceMetrics;
 
 /// Audio is dropped while a stream has refused more than this, which is about 200 ms of speech.
 const BEHIND_BYTES: usize = 1024;

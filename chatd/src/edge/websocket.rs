@@ -20,10 +20,8 @@ use chat_proto::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use self::codec::{Decoder, Item, Opcode, Violation};
-use super::{
-    meter::{self, Meter},
-    transport::{Arrival, Transport, forget_written, too_much_before_welcome},
-};
+use super::meter::{self, Meter};
+use super::transport::{Arrival, Transport, forget_written, too_much_before_welcome};
 
 /// Bytes of one read.
 pub const READ_BYTES: usize = 16 * 1024;

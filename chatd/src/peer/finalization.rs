@@ -17,15 +17,11 @@ use futures_util::future::join_all;
 use hyper::StatusCode;
 use tokio::time::timeout;
 
-use super::{
-    bootstrap::{
-        cluster_config::{self, ClusterConfig, Member},
-        discovery::NodeInfo,
-        membership::{Membership, Refused, refused},
-    },
-    status::fan_out,
-};
-use crate::private_dir::PrivateDir;
+use super::membership::cluster_config::{self, ClusterConfig, Member};
+use super::membership::discovery::NodeInfo;
+use super::membership::{Membership, Refused, refused};
+use super::status::fan_out;
+use crate::base::private_dir::PrivateDir;
 
 /// How long a member may take to report its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(3);

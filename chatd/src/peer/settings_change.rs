@@ -11,10 +11,8 @@ use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::{
-    bootstrap::membership::{Membership, Refused, refused},
-    status::fan_out,
-};
+use super::membership::{Membership, Refused, refused};
+use super::status::fan_out;
 use crate::shards::Shards;
 
 /// The timeout of a change. It stays below the admin port's request timeout.

@@ -2,7 +2,6 @@
 //! supplies it, and carries changes to the leader of shard 0.
 
 pub(super) mod address;
-pub(super) mod encoding;
 mod fetch;
 pub(super) mod former_members;
 pub(super) mod handle;

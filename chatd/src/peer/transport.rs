@@ -4,6 +4,4 @@
 pub(super) mod certificate;
 pub(super) mod handshake;
 pub(super) mod http_client;
-pub(super) mod link;
-pub(super) mod listener;
-mod protocol;
+pub(super) mod protocol;

@@ -6,19 +6,14 @@ use anyhow::{Context as _, Result};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::{
-    admin::{
-        expiry,
-        gauges::Sources,
-        port,
-        routes::{self, Access},
-        state::Admin,
-        tokens::Tokens,
-    },
-    edge::tls::{Certificate, Files},
-    overload::monitor::memory_budget_bytes,
-    settings::Settings,
-};
+use crate::base::memory_limit::memory_budget_bytes;
+use crate::base::tls::{Certificate, Files};
+use crate::http::admin::gauges::Sources;
+use crate::http::admin::routes::{self, Access};
+use crate::http::admin::state::Admin;
+use crate::http::admin::tokens::Tokens;
+use crate::http::admin::{expiry, port};
+use crate::settings::Settings;
 
 pub(super) fn tokens(settings: &Settings) -> Result<Tokens> {
     let admin = &settings.admin;
@@ -51,7 +46,7 @@ pub(super) fn gauge_sources(
 pub(super) fn serve(settings: &Settings, listener: TcpListener, admin: &Arc<Admin>) -> Result<()> {
     let watchdog = &admin.parts.watchdog;
     let tokens = Arc::new(tokens(settings)?);
-    if let Some(destination) = crate::backup::destination::Destination::of(settings)? {
+    if let Some(destination) = crate::object_storage::destination::Destination::of(settings)? {
         admin.backups.get_or_init(|| destination);
     }
     let mut tls = None;

@@ -3,10 +3,8 @@
 
 use std::{io::Write as _, net::SocketAddr, path::PathBuf};
 
-use crate::{
-    logging,
-    settings::{LogFormat, Settings},
-};
+use crate::settings::{LogFormat, Settings};
+use crate::telemetry::logging;
 
 /// The default client port of chatctl.
 const CHATCTL_PORT: u16 = 7443;

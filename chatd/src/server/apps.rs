@@ -11,31 +11,26 @@ use chatd_core::session::{AppRateLimiter, WebPushSettings};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::{
-    admin::{port, state::Admin},
-    api::{self, Api},
-    caller::Caller,
-    edge::{
-        auth::issuer::Issuer,
-        connection::Shared,
-        listeners,
-        tls::{self, Certificate, Files},
-    },
-    erasure::Eraser,
-    key_file::private_key,
-    metrics::Metrics,
-    overload::backends::Backends,
-    ranking::Trainer,
-    settings::Settings,
-    shards::Shards,
-    webhooks::{
-        Dispatcher, Notifier, Webhooks,
-        client::Client,
-        hook::Hooks,
-        native::{Native, Provider},
-        web_push::Vapid,
-    },
-};
+use crate::base::key_file::private_key;
+use crate::base::tls::{self, Certificate, Files};
+use crate::edge::auth::issuer::Issuer;
+use crate::edge::listeners;
+use crate::edge::shared::Shared;
+use crate::http::admin::port;
+use crate::http::admin::state::Admin;
+use crate::http::api::{self, Api};
+use crate::settings::Settings;
+use crate::shards::Shards;
+use crate::shards::caller::Caller;
+use crate::shards::caller::backends::Backends;
+use crate::telemetry::metrics::Metrics;
+use crate::workers::erasure::Eraser;
+use crate::workers::ranking::Trainer;
+use crate::workers::webhooks::client::Client;
+use crate::workers::webhooks::hook::Hooks;
+use crate::workers::webhooks::native::{Native, Provider};
+use crate::workers::webhooks::web_push::Vapid;
+use crate::workers::webhooks::{Dispatcher, Notifier, Webhooks};
 
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(15);
 const PUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +67,7 @@ pub(super) fn issuer(settings: &Settings) -> Result<Option<Arc<Issuer>>> {
 /// The most connections of the server API. They take a thirty-second of the 1,024 file descriptors that containerd
 /// allows by default, and a sixteenth of a higher limit. Beyond the first 256, their headers must fit into the API's memory.
 pub(super) fn api_connections(settings: &Settings) -> usize {
-    let limit = crate::file_descriptors::raise_limit().unwrap_or(u64::MAX);
+    let limit = crate::base::file_descriptors::raise_limit().unwrap_or(u64::MAX);
     let share = if limit <= 1_024 { 32 } else { limit / 16 };
     let api_bytes = super::memory::sizes(settings, settings.cluster.shards).api_bytes;
     let fitting =
@@ -140,7 +135,7 @@ impl Apps {
 
     /// Reads the files and binds the API's port, so that a port in use is found before recovery.
     pub(super) fn open(settings: &Settings) -> Result<Self> {
-        crate::media::store::check(settings)?;
+        crate::object_storage::media::store::check(settings)?;
         let mut apps = Self::load(settings)?;
         if let Some(address) = settings.api_listen() {
             let bound =
@@ -218,7 +213,7 @@ impl Apps {
 
         tokio::spawn(watchdog.task(
             "directory backfill",
-            crate::directory::backfill(caller.clone()),
+            crate::workers::directory::backfill(caller.clone()),
         ));
         let eraser = Eraser {
             caller: caller.clone(),
@@ -248,7 +243,7 @@ impl Apps {
             memory: api::MemoryPools::new(api_bytes),
             caller,
             eraser,
-            soft_delete: crate::backup::soft_delete::SoftDelete::of(settings)?,
+            soft_delete: crate::object_storage::backup::soft_delete::SoftDelete::of(settings)?,
             limits: settings.protocol_limits(),
             issuer: admin.parts.authenticator.issuer(),
             policy,

@@ -4,15 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 
-use crate::{
-    edge::auth::{
-        Authenticator, Rules,
-        keys::{Keys, Limits},
-        source::Source,
-    },
-    metrics::Metrics,
-    settings::Settings,
-};
+use crate::edge::auth::keys::{Keys, Limits};
+use crate::edge::auth::source::Source;
+use crate::edge::auth::{Authenticator, Rules};
+use crate::settings::Settings;
+use crate::telemetry::metrics::Metrics;
 
 /// The authenticator, and the source that the caller must follow if there is one.
 pub(super) fn authenticator(

@@ -7,12 +7,10 @@ use anyhow::{Context as _, Result};
 use chatd_core::base::level::Level;
 
 use super::{admin_port, authentication, cluster, volume};
-use crate::{
-    edge::tls::{Certificate, Files},
-    logging,
-    peer::Certificates,
-    settings::Settings,
-};
+use crate::base::tls::{Certificate, Files};
+use crate::peer::Certificates;
+use crate::settings::Settings;
+use crate::telemetry::logging;
 
 /// The reasons why a node with these settings would not start or could not back up, one line each.
 #[must_use]
@@ -28,10 +26,10 @@ pub fn problems(settings: &Settings) -> Vec<String> {
             .context("admin.certificate and admin.key"),
         admin_port::tokens(settings).map(drop),
         authentication::keys(settings).map(drop),
-        crate::backup::destination::Destination::check(settings),
+        crate::object_storage::destination::Destination::check(settings),
         // The keys of a restore may be gone once it is complete.
-        crate::backup::destination::Source::of(settings).map(drop),
-        crate::media::store::check(settings),
+        crate::object_storage::destination::Source::of(settings).map(drop),
+        crate::object_storage::media::store::check(settings),
         super::apps::issuer(settings).map(drop),
         super::apps::Apps::load(settings).map(drop),
         peer_certificates(settings).context("peer.certificate, peer.key and peer.ca"),

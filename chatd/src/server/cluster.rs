@@ -22,20 +22,20 @@ use logstore::{
 };
 use tokio::net::TcpListener;
 
-use super::{data::Data, snapshot, volume};
-use crate::{
-    edge::{listeners, tls},
-    file_descriptors,
-    peer::{
-        BootstrapParameters, Certificates, ClusterConfig, Files, Links, Membership, NodeInfo,
-        NodeParts, PeerListener, TopologyHandle, TopologySync, bootstrap::cluster_config,
-        fence_former_members, register_address,
-    },
-    private_dir::PrivateDir,
-    settings::Settings,
-    shards::{self, Join, Shards},
-    watchdog::{Role, Watchdog},
+use super::data::Data;
+use super::{snapshot, volume};
+use crate::base::private_dir::PrivateDir;
+use crate::base::watchdog::{Role, Watchdog};
+use crate::base::{file_descriptors, tls};
+use crate::edge::listeners;
+use crate::peer::membership::cluster_config;
+use crate::peer::{
+    BootstrapParameters, Certificates, ClusterConfig, Files, Links, Membership, NodeInfo,
+    NodeParts, PeerListener, TopologyHandle, TopologySync, fence_former_members, register_address,
 };
+use crate::settings::Settings;
+use crate::shards::start::Join;
+use crate::shards::{Shards, start};
 
 /// A file whose presence shows that the storage engine has used the directory.
 const LOG: &str = "manifest-0";
@@ -100,7 +100,7 @@ pub(super) async fn enter(
         shards: settings.cluster.shards,
         copies: settings.cluster.replicas,
     };
-    let source = crate::backup::destination::Source::of(settings)?;
+    let source = crate::object_storage::destination::Source::of(settings)?;
     let node_info = NodeInfo {
         node: format!("{:016x}", data.node.0),
         name: String::new(),
@@ -275,7 +275,7 @@ async fn start_shards(
         metrics,
         watchdog,
     } = parts;
-    let config = shards::Config {
+    let config = start::Config {
         node: node_config(settings, data, record, panicked)?,
         scrub_bytes_per_second: settings.scrub.bytes_per_second,
         trace_log_writes: settings.log.trace_writes.clone(),
@@ -360,7 +360,7 @@ pub(super) fn node_config(
             outbox_bytes: settings.cluster.outbox_bytes,
             known_users_only: settings.cluster.known_users_only,
             ack_flush_ms: own.ack_flush_ms,
-            grace_ms: crate::grace::ms(),
+            grace_ms: crate::base::grace::ms(),
             outbox_resend_ms: own.outbox_resend_ms,
             presence_coalesce_ms: own.presence_coalesce_ms,
             slow_consumer_ms: own.slow_consumer_ms,

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use chat_admin::ShardReport;
 use chat_node::startup::Panicked;
 
-use crate::watchdog::Ended;
+use crate::base::watchdog::Ended;
 
 /// The exit code after a fatal panic: `EX_SOFTWARE` of sysexits.
 pub(crate) const EXIT_CODE: u8 = 70;
@@ -224,7 +224,7 @@ impl CrashReporter {
         let (done, written) = mpsc::sync_channel(1);
         let words = Arc::clone(self);
         let noted = ended.clone();
-        let within = crate::grace::extend(END_WITHIN);
+        let within = crate::base::grace::extend(END_WITHIN);
         // If no thread can be spawned, no report is written.
         let writes = std::thread::Builder::new()
             .name("last-words".into())
@@ -243,7 +243,7 @@ impl CrashReporter {
             noted,
             "the node exits at once: {ended}. All acknowledged writes are on disk"
         );
-        crate::logging::drain();
+        crate::telemetry::logging::drain();
         std::process::exit(i32::from(EXIT_CODE))
     }
 

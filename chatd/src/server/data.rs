@@ -10,10 +10,8 @@ use std::{
 use chat_proto::ids::NodeId;
 
 use super::crash_report;
-use crate::{
-    peer::DirectoryLevel,
-    private_dir::{PrivateDir, PrivateDirError},
-};
+use crate::base::private_dir::{PrivateDir, PrivateDirError};
+use crate::peer::DirectoryLevel;
 
 /// The lock file, which holds the ID of the process that uses the directory.
 const LOCK: &str = "LOCK";

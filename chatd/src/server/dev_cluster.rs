@@ -5,11 +5,12 @@ use std::{cell::RefCell, net::SocketAddr, path::Path};
 
 use anyhow::{Context as _, Result, bail};
 
-use super::{
-    announcement::{Listening, announce},
-    serve,
-};
-use crate::{edge::tls, peer, private_dir::PrivateDir, settings::Settings};
+use super::announcement::{Listening, announce};
+use super::serve;
+use crate::base::private_dir::PrivateDir;
+use crate::base::tls;
+use crate::peer;
+use crate::settings::Settings;
 
 /// The distance between the ports of consecutive nodes.
 const STEP: u16 = 10;

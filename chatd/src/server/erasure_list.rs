@@ -8,13 +8,14 @@ use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use tokio::time::sleep;
 
-use crate::{
-    backup::{destination::Destination, jobs, repository::Repository},
-    caller::Caller,
-    erasure::{self, Listed},
-    metrics::Metrics,
-    ownership::Ownership,
-};
+use crate::object_storage::backup_jobs;
+use crate::object_storage::destination::Destination;
+use crate::object_storage::ownership::Ownership;
+use crate::object_storage::repository::Repository;
+use crate::shards::caller::Caller;
+use crate::shards::erasures::{self, Listed};
+use crate::telemetry::metrics::Metrics;
+use crate::workers::erasure;
 
 /// How often the leader of shard 0 looks for new erasures.
 const POLL: Duration = Duration::from_millis(500);
@@ -67,7 +68,7 @@ pub(super) async fn follow(
                 failing.set(0);
             }
             // Shard 0 cannot answer now.
-            Err(error) if jobs::is_refusal(&error) => {}
+            Err(error) if backup_jobs::is_refusal(&error) => {}
             Err(error) => {
                 failing.set(1);
                 drop(count(&destination, &ownership, &caller).await);
@@ -90,7 +91,10 @@ async fn count(destination: &Destination, ownership: &Ownership, caller: &Caller
     {
         return Ok(());
     }
-    let (known, jobs) = (erasure::list(caller, 0).await?, jobs::read(caller).await?);
+    let (known, jobs) = (
+        erasures::list(caller, 0).await?,
+        backup_jobs::read(caller).await?,
+    );
     destination
         .open_without_keys()?
         .correct_erasure_count(&jobs, known.len())
@@ -100,7 +104,10 @@ async fn count(destination: &Destination, ownership: &Ownership, caller: &Caller
 /// A new leader stores the erasures that the destination lacks, and applies those that the cluster
 /// has forgotten.
 async fn synchronize(destination: &Destination, caller: &Caller) -> Result<Cursor> {
-    let (known, jobs) = (erasure::list(caller, 0).await?, jobs::read(caller).await?);
+    let (known, jobs) = (
+        erasures::list(caller, 0).await?,
+        backup_jobs::read(caller).await?,
+    );
     let repository = destination.open()?;
     let stored = repository.complete_erasures(caller, &jobs, &known).await?;
 
@@ -122,11 +129,11 @@ async fn synchronize(destination: &Destination, caller: &Caller) -> Result<Curso
 }
 
 async fn upload(destination: &Destination, caller: &Caller, cursor: Cursor) -> Result<Cursor> {
-    let new = erasure::list(caller, cursor.next_id).await?;
+    let new = erasures::list(caller, cursor.next_id).await?;
     if new.is_empty() {
         return Ok(cursor);
     }
-    let jobs = jobs::read(caller).await?;
+    let jobs = backup_jobs::read(caller).await?;
     let (repository, digest) = (destination.open()?, destination.digest());
     repository.add_erasures(caller, &jobs, &new).await?;
     let advanced = cursor.after(&new);

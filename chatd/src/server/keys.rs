@@ -4,13 +4,9 @@ use anyhow::Result;
 use aws_lc_rs::signature::Ed25519KeyPair;
 
 use super::data::Data;
-use crate::{
-    edge::tls,
-    settings::{
-        Settings,
-        automatic::{ADMIN_TOKEN, SIGNING_KEY},
-    },
-};
+use crate::base::tls;
+use crate::settings::Settings;
+use crate::settings::automatic::{ADMIN_TOKEN, SIGNING_KEY};
 
 /// Generates the certificate, the admin token and the key that signs tokens, unless they exist.
 ///

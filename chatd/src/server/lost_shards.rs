@@ -7,7 +7,9 @@ use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::permissions::{PolicyChange, home_of};
 
 use super::role::POLL;
-use crate::{caller::Caller, peer::Membership, settings::Loss};
+use crate::peer::Membership;
+use crate::settings::Loss;
+use crate::shards::caller::Caller;
 
 /// Waits until every replica of the `lost` shards is downloaded, and returns the first node that has some of them
 /// intact, with those. An object can be damaged or repaired between two downloads.

@@ -5,11 +5,9 @@ use std::io;
 use anyhow::{Result, ensure};
 use logstore::{engine::OutOfMemory, segment::MapLimits};
 
-use crate::{
-    api::MIN_POOL_BYTES,
-    overload::{memory_limit, monitor::memory_budget_bytes},
-    settings::Settings,
-};
+use crate::base::memory_limit::{self, memory_budget_bytes};
+use crate::http::api::MIN_POOL_BYTES;
+use crate::settings::Settings;
 
 const MIB: u64 = 1 << 20;
 /// The memory of an idle QUIC session, which is the largest kind, with some room for its buffers.
@@ -138,7 +136,7 @@ fn derive(
 /// The webhook requests that a node may have in flight beyond each endpoint's usual number. They take about a
 /// sixteenth of the memory budget with long messages, and at most a sixteenth of the file descriptors.
 pub(super) fn webhook_requests(settings: &Settings) -> usize {
-    let descriptors = crate::file_descriptors::raise_limit().unwrap_or(u64::MAX);
+    let descriptors = crate::base::file_descriptors::raise_limit().unwrap_or(u64::MAX);
     let requests = (Memory::of(settings).budget / (128 << 10)).min(descriptors) / 16;
     usize::try_from(requests.min(1 << 20)).unwrap_or(0)
 }

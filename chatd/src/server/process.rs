@@ -25,7 +25,7 @@ impl Stop {
         let mut hangup = signal(SignalKind::hangup())?;
         tokio::spawn(async move {
             while hangup.recv().await.is_some() {
-                crate::logging::audit::reopen();
+                crate::telemetry::logging::audit::reopen();
                 tracing::info!(
                     "SIGHUP reopens the audit log, if there is one, and reloads no setting"
                 );

@@ -11,8 +11,15 @@ use chatd_core::base::level::Feature;
 use chatd_core::runtime::recovery::{Recovery, is_recovered};
 use tokio::time::sleep;
 
-use super::{cluster, data::Data, snapshot::ERASURES_DUE};
-use crate::{caller::Caller, clock, erasure, peer::ClusterConfig, settings::Settings};
+use super::cluster;
+use super::data::Data;
+use super::snapshot::ERASURES_DUE;
+use crate::base::clock;
+use crate::peer::ClusterConfig;
+use crate::settings::Settings;
+use crate::shards::caller::Caller;
+use crate::shards::erasures;
+use crate::workers::erasure;
 
 /// The pause after a shard has not answered.
 const RETRY: Duration = Duration::from_millis(500);
@@ -95,7 +102,7 @@ pub(super) async fn repeat_erasures(data: &Data, record: Option<&ClusterConfig>,
     if !is_survivor || !data.path().join(ERASURES_DUE).exists() {
         return;
     }
-    let repeat = async || erasure::reapply(caller, erasure::list(caller, 0).await?).await;
+    let repeat = async || erasure::reapply(caller, erasures::list(caller, 0).await?).await;
     while let Err(refusal) = repeat().await {
         tracing::info!(%refusal, "the recovered node waits to apply its erasures again");
         sleep(RETRY).await;

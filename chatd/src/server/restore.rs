@@ -13,15 +13,18 @@ use chatd_core::schema::command::backup::{Provenance, Role};
 use chatd_core::schema::settings::Bootstrap;
 use serde::{Deserialize, Serialize};
 
-use super::{cluster, data::Data, erasure_list, lost_shards, role};
-use crate::{
-    backup::{destination::Source, download::Download, manifest::LATEST, media::rows::Rows},
-    caller::Caller,
-    media::store::Place,
-    ownership::{Ownership, Standing, lease::Holder},
-    peer::{ClusterConfig, Membership},
-    settings::{Loss, RestoreMode, Settings},
-};
+use super::data::Data;
+use super::{cluster, erasure_list, lost_shards, role};
+use crate::object_storage::backup::download::Download;
+use crate::object_storage::backup::media::rows::Rows;
+use crate::object_storage::backup_format::manifest::LATEST;
+use crate::object_storage::destination::Source;
+use crate::object_storage::media_place::Place;
+use crate::object_storage::ownership::lease::Holder;
+use crate::object_storage::ownership::{Ownership, Standing};
+use crate::peer::{ClusterConfig, Membership};
+use crate::settings::{Loss, RestoreMode, Settings};
+use crate::shards::caller::Caller;
 
 const FILE: &str = "RESTORE";
 const FILE_BYTES: u64 = 64 << 10;

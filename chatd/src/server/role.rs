@@ -11,23 +11,22 @@ use chatd_core::schema::command::backup::{BackupStep, EndBackupJob, Provenance, 
 use futures_util::future::OptionFuture;
 use tokio::time::sleep;
 
-use super::{data::Data, erasure_list};
-use crate::{
-    backup::{
-        destination::{Destination, Source},
-        download::Download,
-        jobs,
-        media::rows::Rows,
-        repository::Repository,
-    },
-    caller::{Caller, unexpected},
-    erasure,
-    media::{Media, store::Place},
-    metrics::Metrics,
-    ownership::{Ownership, Standing, lease::Holder, receiver_digest},
-    private_dir::PrivateDir,
-    settings::{Loss, RestoreMode, Settings},
-};
+use super::data::Data;
+use super::erasure_list;
+use crate::base::private_dir::PrivateDir;
+use crate::object_storage::backup::download::Download;
+use crate::object_storage::backup::media::rows::Rows;
+use crate::object_storage::backup_jobs;
+use crate::object_storage::destination::{Destination, Source};
+use crate::object_storage::media::Media;
+use crate::object_storage::media_place::Place;
+use crate::object_storage::ownership::lease::Holder;
+use crate::object_storage::ownership::{Ownership, Standing, receiver_digest};
+use crate::object_storage::repository::Repository;
+use crate::settings::{Loss, RestoreMode, Settings};
+use crate::shards::caller::{Caller, unexpected};
+use crate::shards::erasures;
+use crate::telemetry::metrics::Metrics;
 
 pub(super) const POLL: Duration = Duration::from_millis(500);
 /// The pause after a location has failed, and while the owner has nothing to do.
@@ -86,7 +85,7 @@ pub(super) async fn after_backup(
         return Ok(());
     };
     if !decision.role().acts_as_copy() {
-        let jobs = until_answered(|| jobs::read(caller)).await;
+        let jobs = until_answered(|| backup_jobs::read(caller)).await;
         let holder = Holder {
             cluster: jobs.cluster,
             generation: decision.generation,
@@ -124,8 +123,8 @@ pub(super) async fn after_snapshot(
         return Ok(());
     }
     // The leader proposes the new generation first, so a read after any other command shows it.
-    until_answered(|| jobs::read(caller)).await;
-    drop(jobs::end(caller, EndBackupJob::default()).await);
+    until_answered(|| backup_jobs::read(caller)).await;
+    drop(backup_jobs::end(caller, EndBackupJob::default()).await);
     let standing = until_answered(|| ownership.refresh(caller)).await;
     let (holder, mut decision) = (&standing.holder, standing.provenance.clone());
     let role = ownership
@@ -289,7 +288,7 @@ async fn take_over(
     for repository in repositories(settings)? {
         erasure_list::reapply(&repository, standing.provenance.source, caller).await?;
     }
-    Ok(jobs::update(caller, BackupStep::TakeOver(())).await?)
+    Ok(backup_jobs::update(caller, BackupStep::TakeOver(())).await?)
 }
 
 /// Restores the media files that the cluster had to leave out as a copy.
@@ -317,15 +316,15 @@ async fn restore_media(
             "no media file is restored, because `backup.url` has no backup of the source's files"
         );
     }
-    Ok(jobs::update(caller, BackupStep::MediaRestored(())).await?)
+    Ok(backup_jobs::update(caller, BackupStep::MediaRestored(())).await?)
 }
 
 /// Removes the files that erasures have left while the cluster was not the owner.
 async fn erase_files(of: &Provenance, media: &Media, caller: &Caller) -> Result<()> {
-    let erasures = erasure::list(caller, 0).await?.into_iter();
+    let erasures = erasures::list(caller, 0).await?.into_iter();
     let erased_ms = erasures.map(|it| (it.user, it.requested_ms)).collect();
     media.remove_orphans(of, &erased_ms).await?;
-    jobs::update(caller, BackupStep::FilesErased(of.source_may_run)).await?;
+    backup_jobs::update(caller, BackupStep::FilesErased(of.source_may_run)).await?;
     tracing::info!("the search for the files of erased users is complete");
     Ok(())
 }

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use anyhow::Result;
 use chat_node::startup::Panicked;
 
-use super::{cluster, data::Data, erasure_list, process::Stop, recovery, restore, role, snapshot};
-use crate::{
-    admin::state::{Admin, Parts},
-    backup,
-    caller::Caller,
-    media::Media,
-    overload::monitor::watch_exhaustion,
-    peer::NodeParts,
-    settings::Settings,
-    shards::{Join, Shards},
-};
+use super::data::Data;
+use super::process::Stop;
+use super::{cluster, erasure_list, recovery, restore, role, snapshot};
+use crate::edge::overload::monitor::watch_exhaustion;
+use crate::http::admin::state::{Admin, Parts};
+use crate::object_storage::backup;
+use crate::object_storage::media::Media;
+use crate::peer::NodeParts;
+use crate::settings::Settings;
+use crate::shards::Shards;
+use crate::shards::caller::Caller;
+use crate::shards::start::Join;
 
 /// Returns `None` if a signal stops the node during a restore, which the next start continues.
 pub(super) async fn open(

@@ -13,16 +13,16 @@ use chatd_core::schema::settings::SettingsChange;
 use logstore::{loss, storage::disk::Disk};
 use tokio::time::sleep;
 
-use super::{data::Data, erasure_list, role};
-use crate::{
-    backup::{destination::Destination, jobs},
-    caller::Caller,
-    clock,
-    ownership::Ownership,
-    peer::{self, Membership},
-    settings::Settings,
-    shards::Shards,
-};
+use super::data::Data;
+use super::{erasure_list, role};
+use crate::base::clock;
+use crate::object_storage::backup_jobs;
+use crate::object_storage::destination::Destination;
+use crate::object_storage::ownership::Ownership;
+use crate::peer::{self, Membership};
+use crate::settings::Settings;
+use crate::shards::Shards;
+use crate::shards::caller::Caller;
 
 pub(super) const ERASURES_DUE: &str = "ERASURES_DUE";
 const PAUSE_DUE: &str = "PAUSE_DUE";
@@ -86,7 +86,7 @@ pub(super) async fn apply_erasures(
     let has_erasure = caller.check_feature(Feature::Erasure).is_ok();
     if let Some(destination) = Destination::of(settings)?.filter(|_| has_erasure) {
         let jobs = loop {
-            match jobs::read(caller).await {
+            match backup_jobs::read(caller).await {
                 Ok(jobs) => break jobs,
                 Err(refusal) => tracing::info!(%refusal, "the node waits to apply later erasures"),
             }

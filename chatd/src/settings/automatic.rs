@@ -46,8 +46,8 @@ pub fn complete(sources: &Sources) -> Option<Sources> {
 mod tests {
     use std::path::Path;
 
-    use super::{Sources, complete};
-    use crate::settings::load;
+    use super::complete;
+    use crate::settings::{Sources, load};
 
     fn with_variable(name: &str, value: &str) -> Sources {
         Sources {

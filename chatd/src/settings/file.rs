@@ -6,11 +6,9 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use super::{
-    Origin, Problem,
-    value::Raw,
-    yaml::{self, Node},
-};
+use super::value::Raw;
+use super::yaml::{self, Node};
+use super::{Origin, Problem};
 
 /// Bytes of a settings file at most.
 const FILE_BYTES: u64 = 1024 * 1024;

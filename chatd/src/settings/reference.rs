@@ -2,10 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::{
-    table::{Row, SECTIONS, TABLE},
-    variable,
-};
+use super::table::{Row, SECTIONS, TABLE};
+use super::variable;
 
 const HEAD: &str = "\
 # Configuration

@@ -4,12 +4,9 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use ipnet::IpNet;
 
-use crate::edge::auth::Signer;
-
-use super::{
-    Given, Origin, Problem,
-    value::{Bound, LogFormat, Loss, Raw, RestoreMode, Value},
-};
+use super::signer::Signer;
+use super::value::{Bound, LogFormat, Loss, Raw, RestoreMode, Value};
+use super::{Given, Origin, Problem};
 
 /// The description of one setting, for the reference and for error messages.
 #[derive(Debug)]

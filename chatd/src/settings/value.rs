@@ -9,7 +9,7 @@ use std::{
 use chat_input::quantity;
 use ipnet::IpNet;
 
-use crate::edge::auth::Signer;
+use super::signer::Signer;
 
 /// A value as it was given.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,15 +18,11 @@ use chatd_core::runtime::ToHost;
 use crossbeam_channel::{Receiver, Sender};
 use logstore::engine::LogError;
 
-use super::{
-    inline_commit::InlineCommit,
-    shared::{Shared, ToThread},
-    thread::Thread,
-};
-use crate::{
-    clock,
-    watchdog::{self, Role},
-};
+use super::inline_commit::InlineCommit;
+use super::shared::{Shared, ToThread};
+use super::thread::Thread;
+use crate::base::clock;
+use crate::base::watchdog::{self, Role};
 
 /// The maximum number of requests in one group commit.
 const MERGED: usize = 256;

@@ -12,7 +12,8 @@ use chat_node::{
 };
 
 use super::scrub_positions::ScrubPositions;
-use crate::metrics::{Thread, scrub::ScrubMetrics};
+use crate::telemetry::metrics::Thread;
+use crate::telemetry::metrics::scrub::ScrubMetrics;
 
 /// Readiness names this many corrupt segments, and counts the rest.
 const MAX_LISTED: usize = 8;

@@ -4,7 +4,8 @@ use chat_node::worker::OpenCut;
 use chat_proto::ids::ShardId;
 use tokio::task::spawn_blocking;
 
-use super::{Shards, shared::ToThread};
+use super::Shards;
+use super::shared::ToThread;
 
 impl Shards {
     /// The open cuts of the shards that are led here. Those of a thread that is too busy to answer are left out.

@@ -18,7 +18,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use logstore::shard::Retired;
 
 use super::shared::Shared;
-use crate::{clock, watchdog};
+use crate::base::{clock, watchdog};
 
 /// Large runs are unlinked at this many bytes per interval, so that flushes run in between and the disk's
 /// discards do not delay the WAL's syncs.

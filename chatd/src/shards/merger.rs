@@ -11,8 +11,9 @@ use chat_node::{
 };
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
-use super::{flusher, priority, shared::Shared};
-use crate::{clock, watchdog};
+use super::shared::Shared;
+use super::{flusher, priority};
+use crate::base::{clock, watchdog};
 
 /// The state of the compaction thread.
 pub(super) struct MergeThread {

@@ -6,11 +6,9 @@ use chat_node::{message::ToWorker, worker::ReplicaChange};
 use chatd_core::replication::topology::Topology;
 use chatd_core::replication::topology::split::Stage;
 
-use super::{
-    Shards,
-    shared::{Shared, ToThread},
-};
-use crate::mailboxes::Signal;
+use super::Shards;
+use super::mailboxes::Signal;
+use super::shared::{Shared, ToThread};
 
 impl Shards {
     /// Gives every shard thread a topology that is durable on this node, and every session its map. It may

@@ -7,7 +7,8 @@ use chat_proto::ids::ShardId;
 use chatd_core::replication::placement::map::SYSTEM;
 use logstore::segment::SEGMENT_DIR;
 
-use super::{Shards, shared::ToThread};
+use super::Shards;
+use super::shared::ToThread;
 
 impl Shards {
     /// Advances a purge round on this node. It waits for the shard threads, so call it off the event loop.

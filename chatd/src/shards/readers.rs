@@ -6,11 +6,9 @@ use std::{sync::Arc, thread::JoinHandle};
 use chat_node::reader::Read;
 use crossbeam_channel::Receiver;
 
-use super::{
-    priority,
-    shared::{Shared, StartError},
-};
-use crate::watchdog::{self, Role};
+use super::priority;
+use super::shared::{Shared, StartError};
+use crate::base::watchdog::{self, Role};
 
 /// The reader threads for each shard thread. A disk is faster with several concurrent reads.
 const READERS: usize = 4;

@@ -34,12 +34,13 @@ use chatd_core::shard::audit::{WalkPage, WalkRequest};
 use crossbeam_channel::{Sender, TrySendError, bounded};
 use tokio::sync::{Notify, watch};
 
-use super::{corruption::CorruptSegments, load::Load, standby::Standby, wake::Sleepers};
-use crate::{
-    mailboxes::Sessions,
-    metrics::{self, Metrics},
-    watchdog::{self, Role, Watchdog},
-};
+use super::corruption::CorruptSegments;
+use super::load::Load;
+use super::mailboxes::Sessions;
+use super::standby::Standby;
+use super::wake::Sleepers;
+use crate::base::watchdog::{self, Role, Watchdog};
+use crate::telemetry::metrics::{self, Metrics};
 
 /// How long a caller waits for a shard thread's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,10 +5,8 @@ use chat_proto::ids::NodeId;
 use chatd_core::replication::placement::map::ShardMap;
 use chatd_core::runtime::ShardStatus;
 
-use crate::metrics::{
-    Metrics, Thread,
-    replication::{Follower, Replica},
-};
+use crate::telemetry::metrics::replication::{Follower, Replica};
+use crate::telemetry::metrics::{Metrics, Thread};
 
 /// The node is not ready once the WAL has had no free space for this long. A full disk does not fail
 /// readiness, because the node still serves reads.

@@ -6,7 +6,8 @@ use chatd_core::rpc::capacity::Footprint;
 use chatd_core::runtime::compaction::Layout;
 use crossbeam_channel::Sender;
 
-use super::{Shards, shared::ToThread};
+use super::Shards;
+use super::shared::ToThread;
 
 /// The most layouts that a shard thread reads between its other work, because each takes a block of every segment.
 const LAYOUTS_PER_REQUEST: usize = 32;

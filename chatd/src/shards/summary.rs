@@ -10,7 +10,8 @@ use chatd_core::base::level::Level;
 use serde::{Deserialize, Serialize};
 
 use super::status::NodeStatus;
-use crate::metrics::{Metrics, load_source::LoadSource};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::metrics::load_source::LoadSource;
 
 /// The maximum number of problems in a summary. The node's own `/readyz` lists the rest.
 const PROBLEMS: usize = 16;

@@ -1,9 +1,11 @@
 use std::{
+    fs::File,
     path::Path,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use chat_node::startup;
 use chat_proto::{
     body,
     codec::Encoding,
@@ -24,8 +26,12 @@ use logstore::{
 };
 use prost::Message as _;
 
+use super::mailboxes::{Bounds, Registration, Sessions};
+use super::start::Join;
 use super::*;
-use crate::mailboxes::{Bounds, Registration};
+use crate::base::watchdog::Watchdog;
+use crate::shards::start::Config;
+use crate::telemetry::metrics::Metrics;
 
 const LONG: Duration = Duration::from_secs(20);
 

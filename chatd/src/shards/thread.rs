@@ -19,17 +19,11 @@ use chatd_core::runtime::{Counters, ToHost};
 use chatd_core::shard::audit::WalkPage;
 use crossbeam_channel::{Receiver, Sender};
 
-use crate::{
-    clock,
-    watchdog::{self, Role},
-};
-
-use super::{
-    corruption,
-    inline_commit::STALL_MS,
-    segments,
-    shared::{Shared, ToThread, shard_thread},
-};
+use super::inline_commit::STALL_MS;
+use super::shared::{Shared, ToThread, shard_thread};
+use super::{corruption, segments};
+use crate::base::clock;
+use crate::base::watchdog::{self, Role};
 
 /// How long a stopping thread waits for its commits. A stalled disk must not block the shutdown.
 const STOP_AT_MOST_MS: u64 = 5_000;

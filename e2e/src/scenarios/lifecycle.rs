@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use super::Skip;
 use crate::{
     chat::Chat,
     harness::{Harness, three_pods},
     kube::{consistently, eventually, text},
+    skip::Skip,
 };
 
 /// The shortest lifetime that the CRD accepts.

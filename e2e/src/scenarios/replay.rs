@@ -13,11 +13,11 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use chat_tests::{dataset, node::workspace};
 use serde_json::{Value, json};
 
-use super::Skip;
 use crate::{
     chat::Chat,
     clients::{Clients, edge_settings_for_one_address},
     harness::Harness,
+    skip::Skip,
 };
 
 /// The recorded times are compressed to this span, so that even a few conversations last long

@@ -4,7 +4,7 @@ use std::{ffi::OsString, net::Ipv4Addr, path::PathBuf};
 
 /// With production's sizes, each start writes 320 MiB.
 const SMALL_WAL: [(&str, &str); 2] = [("file_bytes", "4194304"), ("ballast_bytes", "0")];
-/// What `chatd/src/grace.rs` adds to the thresholds of elections and of load shedding.
+/// What `chatd/src/base/grace.rs` adds to the thresholds of elections and of load shedding.
 const GRACE_MS: &str = "5000";
 
 /// The options of a test node.

@@ -1,4 +1,5 @@
-use super::{addresses::ADDRESSES, *};
+use super::addresses::ADDRESSES;
+use super::*;
 
 const LOCAL: Source = Source::Proven(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
 

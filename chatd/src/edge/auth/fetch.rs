@@ -14,7 +14,7 @@ use chat_net::{
 use rustls::{CertificateError, ClientConfig};
 
 use super::keys::{self, Limits};
-use crate::edge::tls;
+use crate::base::tls;
 
 /// Web application firewalls reject requests that have no User-Agent.
 const USER_AGENT: &str = concat!("chatd/", env!("CARGO_PKG_VERSION"));

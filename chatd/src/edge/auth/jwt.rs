@@ -8,10 +8,8 @@ use jsonwebtoken::Algorithm;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
 
-use super::{
-    keys::{self, Key},
-    rejection::Rejection,
-};
+use super::keys::{self, Key};
+use super::rejection::Rejection;
 
 /// A token whose header has been read and whose signature has not been verified.
 pub(super) struct Jwt<'a> {

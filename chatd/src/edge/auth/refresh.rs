@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::clock;
+use crate::base::clock;
 
 /// Waiting logins hold connection slots without a valid token, so their number and time are small.
 const MAX_WAITERS: usize = 128;

@@ -2,7 +2,7 @@
 
 use chat_proto::error::{Code, Refusal};
 
-use crate::refusals::Cause;
+use crate::telemetry::refusals::Cause;
 
 /// A refused login.
 #[derive(Debug)]

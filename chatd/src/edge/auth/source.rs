@@ -11,13 +11,11 @@ use std::{
 
 use anyhow::{Result, anyhow};
 
-use super::{
-    Authenticator,
-    fetch::Fetcher,
-    keys::{Keys, Limits},
-    rejection::KEYS_UNAVAILABLE,
-};
-use crate::file_descriptors;
+use super::Authenticator;
+use super::fetch::Fetcher;
+use super::keys::{Keys, Limits};
+use super::rejection::KEYS_UNAVAILABLE;
+use crate::base::file_descriptors;
 
 const FILE_INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum time between reloads that tokens with unknown keys cause. Anybody can send such a

@@ -1,6 +1,7 @@
 mod providers;
 
 use super::*;
+use crate::settings::signer::By;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode, jwk::Jwk};
 use serde_json::{Value, json};
 
@@ -388,8 +389,8 @@ fn a_key_of_one_app_does_not_sign_for_others() {
 
 #[test]
 fn who_signs_for_an_app_is_written_in_one_way() {
-    let signer = |text: &str| text.parse::<super::Signer>().ok();
-    let key = super::Signer {
+    let signer = |text: &str| text.parse::<crate::settings::signer::Signer>().ok();
+    let key = crate::settings::signer::Signer {
         app: "shop".into(),
         by: By::Key("a=b==".into()),
     };

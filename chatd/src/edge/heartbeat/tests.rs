@@ -1,5 +1,5 @@
 use super::*;
-use crate::mailboxes::Bounds;
+use crate::shards::mailboxes::Bounds;
 use proptest::prelude::*;
 
 fn wheel() -> (Arc<Sessions>, Heartbeat, u64) {

@@ -10,22 +10,15 @@ use tokio::{
 };
 
 use super::Edge;
-use crate::{
-    clock,
-    edge::{
-        admission::{ConnectionSlot, NoSlot},
-        connection::Connection,
-        health,
-        meter::{Meter, Metered},
-        proxy, tls,
-        websocket::{
-            WebSocket,
-            upgrade::{self, Refused, Upgrade},
-        },
-    },
-    media,
-    refusals::causes,
-};
+use crate::base::{clock, tls};
+use crate::edge::admission::{ConnectionSlot, NoSlot};
+use crate::edge::connection::Connection;
+use crate::edge::meter::{Meter, Metered};
+use crate::edge::websocket::WebSocket;
+use crate::edge::websocket::upgrade::{self, Refused, Upgrade};
+use crate::edge::{health, proxy};
+use crate::object_storage::media;
+use crate::telemetry::refusals::causes;
 
 /// The kernel's send buffer would otherwise grow to megabytes for a client that does not read.
 /// The kernel uses twice this value.

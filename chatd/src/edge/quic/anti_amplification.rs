@@ -31,7 +31,7 @@ use quinn::{
 };
 
 use super::migration::{self, TIMES};
-use crate::clock;
+use crate::base::clock;
 
 /// Addresses that are remembered.
 const ADDRESSES: usize = 16_384;

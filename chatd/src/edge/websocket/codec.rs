@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::super::transport::grow;
+use crate::edge::transport::grow;
 
 /// Payload of a control frame at most.
 const CONTROL_BYTES: usize = 125;

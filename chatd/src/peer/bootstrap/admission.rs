@@ -14,15 +14,13 @@ use chatd_core::base::level::Level;
 use chatd_core::replication::topology::change::{Refusal, TopologyChange};
 use hyper::StatusCode;
 
-use super::{
-    cluster_config::ClusterConfig,
-    discovery::NodeInfo,
-    membership::{Membership, Refused, refused},
-};
-use crate::{
-    peer::{finalization::named, status::fan_out::PeerStatuses, topology::handle::ChangeError},
-    shards::Summary,
-};
+use crate::peer::finalization::named;
+use crate::peer::membership::cluster_config::ClusterConfig;
+use crate::peer::membership::discovery::NodeInfo;
+use crate::peer::membership::{Membership, Refused, refused};
+use crate::peer::status::fan_out::PeerStatuses;
+use crate::peer::topology::handle::ChangeError;
+use crate::shards::Summary;
 
 /// The longest address that is looked up: a DNS name and a port.
 const MAX_ADDRESS_BYTES: usize = 253 + 6;

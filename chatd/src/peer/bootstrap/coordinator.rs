@@ -17,16 +17,13 @@ use futures_util::future::{join_all, try_join_all};
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    cluster_config::{ClusterConfig, Member},
-    discovery::{BootstrapParameters, NodeInfo},
-    membership::{Membership, Refused, refused},
-    reservation::Reservation,
-};
-use crate::{
-    backup::{download::Download, manifest::Manifest},
-    peer::transport::http_client::{BOOTSTRAP_TIMEOUT, RESERVATION_TIMEOUT},
-};
+use crate::object_storage::backup::download::Download;
+use crate::object_storage::backup_format::manifest::Manifest;
+use crate::peer::membership::cluster_config::{ClusterConfig, Member};
+use crate::peer::membership::discovery::{BootstrapParameters, NodeInfo};
+use crate::peer::membership::reservation::Reservation;
+use crate::peer::membership::{Membership, Refused, refused};
+use crate::peer::transport::http_client::{BOOTSTRAP_TIMEOUT, RESERVATION_TIMEOUT};
 
 /// A bootstrap request on its way to the coordinator, with nodes named by ID.
 #[derive(Debug, Deserialize, Serialize)]
@@ -313,7 +310,7 @@ fn same(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::bootstrap::membership::tests::{member, node_info, of};
+    use crate::peer::membership::tests::{member, node_info, of};
 
     #[test]
     fn a_new_cluster_is_finalized_unless_it_includes_a_node_of_the_previous_release() {

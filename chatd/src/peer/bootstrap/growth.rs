@@ -17,8 +17,10 @@ use chatd_core::base::level::Level;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use super::{cluster_config::ClusterConfig, membership::Membership};
-use crate::{clock, peer::bootstrap::discovery::NodeInfo};
+use crate::base::clock;
+use crate::peer::membership::Membership;
+use crate::peer::membership::cluster_config::ClusterConfig;
+use crate::peer::membership::discovery::NodeInfo;
 
 /// How long the node's own name may take to resolve. On Kubernetes it appears after the pod starts.
 const ADVERTISE_TIMEOUT: Duration = Duration::from_secs(20);

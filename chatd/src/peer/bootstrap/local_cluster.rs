@@ -5,8 +5,9 @@
 use chatd_core::replication::placement::desired::plan;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
-use super::cluster_config::{ClusterConfig, ClusterConfigError, Member};
-use crate::{private_dir::PrivateDir, settings::Settings};
+use crate::base::private_dir::PrivateDir;
+use crate::peer::membership::cluster_config::{ClusterConfig, ClusterConfigError, Member};
+use crate::settings::Settings;
 
 /// The CA certificate, in the directory of the whole cluster.
 const AUTHORITY: &str = "peer-ca.pem";

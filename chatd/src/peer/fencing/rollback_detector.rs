@@ -15,10 +15,8 @@ use chat_node::fencing::{ConnectionToken, PeerHistory, Process, Rejection};
 use chat_proto::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    peer::transport::handshake::Answer,
-    private_dir::{PrivateDir, PrivateDirError},
-};
+use crate::base::private_dir::{PrivateDir, PrivateDirError};
+use crate::peer::transport::handshake::Answer;
 
 const FILE: &str = "ENDS";
 const FILE_BYTES: u64 = 1024 * 1024;

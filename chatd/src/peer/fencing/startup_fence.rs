@@ -12,10 +12,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{
-    peer::transport::handshake::Answer,
-    private_dir::{PrivateDir, PrivateDirError},
-};
+use crate::base::private_dir::{PrivateDir, PrivateDirError};
+use crate::peer::transport::handshake::Answer;
 
 const FILE: &str = "REFUSED";
 const FILE_BYTES: u64 = 64 * 1024;

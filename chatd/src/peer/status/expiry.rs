@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::fan_out::{WITHIN, request};
-use crate::{clock, grace, peer::bootstrap::membership::Membership, shards::Shards};
+use crate::base::{clock, grace};
+use crate::peer::membership::Membership;
+use crate::shards::Shards;
 
 /// The limits to try.
 #[derive(Deserialize, Serialize)]

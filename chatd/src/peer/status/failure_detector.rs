@@ -28,7 +28,7 @@ pub(in crate::peer) struct FailureDetector {
 impl FailureDetector {
     pub(in crate::peer) fn new() -> Self {
         Self {
-            left: crate::grace::extend(FIRST_MESSAGE_TIMEOUT),
+            left: crate::base::grace::extend(FIRST_MESSAGE_TIMEOUT),
         }
     }
 
@@ -49,7 +49,7 @@ impl FailureDetector {
         within: Duration,
     ) -> Result<bool> {
         if let Ok(read) = timeout(within, stream.read_buf(arrived)).await {
-            self.left = crate::grace::extend(FAILURE_TIMEOUT);
+            self.left = crate::base::grace::extend(FAILURE_TIMEOUT);
             return Ok(read? > 0);
         }
         self.left = self.left.saturating_sub(within);

@@ -10,14 +10,11 @@ use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::{
-    grace,
-    peer::{
-        bootstrap::{cluster_config::Member, membership::Membership},
-        transport::http_client::{QUERY_TIMEOUT, call_peer},
-    },
-    shards::{Shards, Summary},
-};
+use crate::base::grace;
+use crate::peer::membership::Membership;
+use crate::peer::membership::cluster_config::Member;
+use crate::peer::transport::http_client::{QUERY_TIMEOUT, call_peer};
+use crate::shards::{Shards, Summary};
 
 /// The timeout for one node. A node that hangs must not keep an operator from seeing the others.
 pub(super) const WITHIN: Duration = Duration::from_secs(1);

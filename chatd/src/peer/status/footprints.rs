@@ -7,7 +7,8 @@ use chatd_core::rpc::capacity::Footprint;
 use futures_util::future::join_all;
 
 use super::fan_out::get;
-use crate::{peer::bootstrap::membership::Membership, shards::Shards};
+use crate::peer::membership::Membership;
+use crate::shards::Shards;
 
 /// The footprints by node ID and shard. Those of a node that does not answer are missing.
 pub(crate) type Footprints = BTreeMap<String, BTreeMap<u16, Footprint>>;

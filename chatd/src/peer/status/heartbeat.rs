@@ -8,12 +8,12 @@ use chat_node::peers::Peers;
 use chat_proto::ids::NodeId;
 use chatd_core::rpc::peer::ToNode;
 
-use super::{
-    clock_skew::{self, Clocks},
-    failure_detector::HEARTBEAT_INTERVAL,
-    partial_partition::PartitionDetector,
-};
-use crate::{clock, peer::fencing::rollback_detector::RollbackDetector, shards::Shards};
+use super::clock_skew::{self, Clocks};
+use super::failure_detector::HEARTBEAT_INTERVAL;
+use super::partial_partition::PartitionDetector;
+use crate::base::clock;
+use crate::peer::fencing::rollback_detector::RollbackDetector;
+use crate::shards::Shards;
 
 /// Work that is not urgent runs once in this many heartbeats.
 const SELDOM: u32 = 4;

@@ -7,7 +7,8 @@ use hyper::Method;
 use tokio::time::timeout;
 
 use super::fan_out::request;
-use crate::{peer::bootstrap::membership::Membership, shards::Shards};
+use crate::peer::membership::Membership;
+use crate::shards::Shards;
 
 /// The timeout for one node, across all addresses that its name resolves to.
 const WITHIN: Duration = Duration::from_secs(10);

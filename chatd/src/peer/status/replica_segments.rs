@@ -8,7 +8,8 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::fan_out::{get, why_unlinked};
-use crate::{peer::bootstrap::membership::Membership, shards::Shards};
+use crate::peer::membership::Membership;
+use crate::shards::Shards;
 
 /// The timeout for one node, across all addresses that its name resolves to.
 const WITHIN: Duration = Duration::from_secs(5);

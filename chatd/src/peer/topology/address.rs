@@ -12,15 +12,11 @@ use futures_util::StreamExt as _;
 use hyper::{Method, StatusCode};
 use tokio::time::sleep;
 
-use super::{
-    fetch,
-    handle::{ChangeError, TopologyHandle},
-    sync::TopologySync,
-};
-use crate::peer::bootstrap::{
-    discovery::NodeInfo,
-    membership::{Membership, Refused, refused},
-};
+use super::fetch;
+use super::handle::{ChangeError, TopologyHandle};
+use super::sync::TopologySync;
+use crate::peer::membership::discovery::NodeInfo;
+use crate::peer::membership::{Membership, Refused, refused};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of an announcement. It covers the peer's own queries at the old and the new address.

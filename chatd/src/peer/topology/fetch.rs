@@ -7,10 +7,9 @@ use chatd_core::replication::topology::Topology;
 use futures_util::{Stream, StreamExt as _, stream};
 use hyper::Method;
 
-use crate::peer::{
-    bootstrap::{cluster_config::ClusterConfig, membership::Membership},
-    transport::http_client::{QUERY_TIMEOUT, call_peer},
-};
+use crate::peer::membership::Membership;
+use crate::peer::membership::cluster_config::ClusterConfig;
+use crate::peer::transport::http_client::{QUERY_TIMEOUT, call_peer};
 
 /// The maximum number of names that are resolved, and of addresses that are queried, concurrently.
 const MAX_CONCURRENT: usize = 16;

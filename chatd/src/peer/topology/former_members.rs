@@ -12,11 +12,11 @@ use futures_util::StreamExt as _;
 use hyper::Method;
 use tokio::time::sleep;
 
-use super::{fetch, sync::TopologySync};
-use crate::peer::{
-    bootstrap::{cluster_config::ClusterConfig, membership::Membership},
-    transport::http_client::QUERY_TIMEOUT,
-};
+use super::fetch;
+use super::sync::TopologySync;
+use crate::peer::membership::Membership;
+use crate::peer::membership::cluster_config::ClusterConfig;
+use crate::peer::transport::http_client::QUERY_TIMEOUT;
 
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 

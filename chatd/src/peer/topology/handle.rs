@@ -15,14 +15,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{encoding::Encoded, sync::TopologySync};
-use crate::{
-    peer::{
-        bootstrap::membership::{Refused, refused},
-        status::fan_out,
-    },
-    shards::Shards,
-};
+use super::sync::TopologySync;
+use crate::peer::membership::encoding::Encoded;
+use crate::peer::membership::{Refused, refused};
+use crate::peer::status::fan_out;
+use crate::shards::Shards;
 
 /// The timeout of a change. Together with the local write, it stays below the admin port's request timeout.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(6);

@@ -21,16 +21,13 @@ use tokio::{
 };
 
 use super::fetch;
-use crate::{
-    clock,
-    peer::{
-        bootstrap::{cluster_config::level_of, membership::Membership},
-        finalization::DirectoryLevel,
-        status::failure_detector::HEARTBEAT_INTERVAL,
-    },
-    shards::Shards,
-    watchdog::Watchdog,
-};
+use crate::base::clock;
+use crate::base::watchdog::Watchdog;
+use crate::peer::finalization::DirectoryLevel;
+use crate::peer::membership::Membership;
+use crate::peer::membership::cluster_config::level_of;
+use crate::peer::status::failure_detector::HEARTBEAT_INTERVAL;
+use crate::shards::Shards;
 
 /// The most inputs that wait during a write. Further ones are dropped, because all are repeated.
 const MAX_INPUTS: usize = 1024;

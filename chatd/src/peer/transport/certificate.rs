@@ -16,12 +16,12 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _
 use webpki::EndEntityCert;
 
 use super::protocol;
-use crate::edge::tls::{self, TlsError, provider};
+use crate::base::tls::{self, TlsError, provider};
 
 /// How often the certificate files are reloaded.
 const EVERY: Duration = Duration::from_secs(2);
 /// The ALPN name for single HTTP requests between nodes.
-pub(super) const HTTP_ALPN: &[u8] = b"http/1.1";
+pub(in crate::peer) const HTTP_ALPN: &[u8] = b"http/1.1";
 
 /// The paths of a node's peer certificate, its key and the CA certificates.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ pub struct Shown {
 /// The TLS configurations for connections between nodes.
 pub struct Tls {
     /// The client configuration for long-lived links.
-    pub(super) link: Arc<ClientConfig>,
+    pub(in crate::peer) link: Arc<ClientConfig>,
     /// The client configuration for single HTTP requests.
     pub(super) once: Arc<ClientConfig>,
     server: ServerConfig,
@@ -61,7 +61,7 @@ pub struct Tls {
 impl Tls {
     /// The server configuration of a node at this feature level. Its TLS handshake refuses a peer whose
     /// protocols cannot carry that level.
-    pub(super) fn server(&self, level: Level) -> Arc<ServerConfig> {
+    pub(in crate::peer) fn server(&self, level: Level) -> Arc<ServerConfig> {
         let mut server = self.server.clone();
         server.alpn_protocols = [protocol::offered(level), vec![HTTP_ALPN.to_vec()]].concat();
         Arc::new(server)

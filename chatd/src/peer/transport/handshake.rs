@@ -6,15 +6,15 @@ use chat_node::fencing::Process;
 use chat_proto::ids::NodeId;
 
 /// The size of an encoded handshake.
-pub(super) const BYTES: usize = 48;
+pub(in crate::peer) const BYTES: usize = 48;
 
 /// The first message on a link. It identifies the cluster, both nodes and the sender's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Handshake {
-    pub(super) cluster: u64,
-    pub(super) from: NodeId,
-    pub(super) to: NodeId,
-    pub(super) process: Process,
+pub(in crate::peer) struct Handshake {
+    pub(in crate::peer) cluster: u64,
+    pub(in crate::peer) from: NodeId,
+    pub(in crate::peer) to: NodeId,
+    pub(in crate::peer) process: Process,
 }
 
 /// The one-byte answer to a handshake.
@@ -41,7 +41,7 @@ pub(in crate::peer) enum Answer {
 }
 
 impl Handshake {
-    pub(super) fn encode(self) -> [u8; BYTES] {
+    pub(in crate::peer) fn encode(self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
         let words = [
             self.cluster,
@@ -57,7 +57,7 @@ impl Handshake {
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8; BYTES]) -> Self {
+    pub(in crate::peer) fn decode(bytes: &[u8; BYTES]) -> Self {
         let word =
             |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
         Self {
@@ -106,7 +106,7 @@ impl Answer {
         })
     }
 
-    pub(super) fn decode(byte: u8) -> Option<Self> {
+    pub(in crate::peer) fn decode(byte: u8) -> Option<Self> {
         let all = [
             Self::Welcome,
             Self::Joining,

@@ -22,7 +22,7 @@ pub(in crate::peer) const RESERVATION_TIMEOUT: Duration = Duration::from_secs(8)
 /// The timeout of a forwarded bootstrap, for which the peer contacts all chosen nodes.
 pub(in crate::peer) const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of a request body or a response body. It holds the largest file CLUSTER.
-pub(super) const BODY_BYTES: usize = 16 * 1024 * 1024;
+pub(in crate::peer) const BODY_BYTES: usize = 16 * 1024 * 1024;
 
 /// A peer's HTTP response, with the certificate that the peer presented.
 pub(in crate::peer) struct Answered {
@@ -32,7 +32,7 @@ pub(in crate::peer) struct Answered {
 }
 
 /// Opens a TLS connection to an address. The caller must check which node has answered.
-pub(super) async fn dial(
+pub(in crate::peer) async fn dial(
     address: SocketAddr,
     config: std::sync::Arc<rustls::ClientConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {
@@ -45,7 +45,7 @@ pub(super) async fn dial(
 }
 
 /// Adds the likely cause and the fix to a TLS error. Other errors are returned unchanged.
-pub(super) fn in_words(error: io::Error) -> io::Error {
+pub(in crate::peer) fn in_words(error: io::Error) -> io::Error {
     let words = match tls_error(&error) {
         Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
             "it speaks another version of the peer protocol: run the same chatd version on all nodes"
@@ -103,5 +103,5 @@ pub(in crate::peer) async fn call_peer(
         let body = body.ok_or_else(|| io::Error::other("length limit exceeded"))?;
         Ok(Answered { by, status, body })
     };
-    timeout(crate::grace::extend(within), asked).await?
+    timeout(crate::base::grace::extend(within), asked).await?
 }

@@ -3,7 +3,8 @@
 use anyhow::{Result, bail};
 use chatd_core::base::level::Feature;
 
-use crate::{peer::bootstrap::cluster_config, server::data::Data};
+use crate::peer::membership::cluster_config;
+use crate::server::data::Data;
 
 /// Checks that a directory with a WAL and without a cluster configuration may become a cluster.
 pub(super) fn check(data: &Data) -> Result<()> {

@@ -14,7 +14,9 @@ use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream}
 use object_store::{GetResult, GetResultPayload, ObjectStoreExt as _};
 use tokio::task::spawn_blocking;
 
-use crate::{media::store::Place, peer::Membership, settings::Settings};
+use crate::object_storage::media_place::Place;
+use crate::peer::Membership;
+use crate::settings::Settings;
 
 /// The most files that are compared at once.
 const CONCURRENT_READS: usize = 16;

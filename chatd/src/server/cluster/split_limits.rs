@@ -7,11 +7,9 @@ use logstore::{
     storage::{Storage as _, disk::Disk},
 };
 
-use crate::{
-    server::{memory, volume},
-    settings::Settings,
-    shards::SplitLimits,
-};
+use crate::server::{memory, volume};
+use crate::settings::Settings;
+use crate::shards::SplitLimits;
 
 /// The limits of a node that starts with so many shards. Its WAL keeps its sizes until the next start.
 pub(super) fn of(settings: &Settings, shards: u16) -> Result<SplitLimits> {

@@ -4,7 +4,7 @@ use chat_proto::ids::ShardId;
 use chatd_core::runtime::ShardPosition;
 
 use super::*;
-use crate::watchdog::Role;
+use crate::base::watchdog::Role;
 
 fn panic_at(shard: u16, position: u64, served: bool) -> Ended {
     Ended {

@@ -1,5 +1,10 @@
 //! Tests with real threads of the switches into and out of inline mode.
 
+use std::sync::Mutex;
+
+use logstore::storage::observed::Observed;
+use logstore::storage::observed::Observer;
+
 use super::*;
 
 /// The log thread's calls to the disk wait while somebody holds the lock.

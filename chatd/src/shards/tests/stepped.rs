@@ -1,6 +1,7 @@
 //! Tests that step all threads of a node in turn on one thread, with virtual time and a simulated
 //! disk. Each test controls what is slow or full.
 
+use chat_node::{message::ToLog, startup};
 use chat_proto::{error::Code, limits::Limits};
 use chatd_core::base::time::Now;
 use chatd_core::schema::command::messages::Send;
@@ -8,6 +9,10 @@ use logstore::storage::{Storage as _, simulated::SimulatedDisk};
 use proptest::prelude::*;
 
 use super::*;
+use crate::base::watchdog::Watchdog;
+use crate::shards::mailboxes::Sessions;
+use crate::shards::start::{Config, Parts};
+use crate::telemetry::metrics::Metrics;
 
 mod housekeeping;
 mod losses;

@@ -47,6 +47,26 @@ fn the_start_announcement_is_json() -> Result<()> {
 }
 
 #[test]
+fn a_filter_names_a_module_with_or_without_its_layer() -> Result<()> {
+    for (filter, is_logged) in [
+        ("chatd::overload=info", true),
+        ("chatd::edge::overload=info", true),
+        ("chatd::backup=info", false),
+    ] {
+        let mut node = Node::start_with(options(&[&format!(
+            "logging.filter={filter},chatd::server=info"
+        )]))?;
+        assert!(node.terminate()?.success());
+        assert_eq!(
+            node.log().contains("the memory budget is set"),
+            is_logged,
+            "{filter}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn fatal_errors_are_json_whatever_the_filter() -> Result<()> {
     for (setting, exit_code, expected) in [
         ("edge.workers=many", 2, "`edge.workers`"),

@@ -1,9 +1,15 @@
 //! Tests of how the WAL thread manages its space, and of what it does on a full disk.
 
-use chat_node::{message::Commit, preparer::Prepared, worker::COMMITS_IN_FLIGHT};
+use chat_node::{
+    message::{Commit, ToLog},
+    preparer::{Prepare, Prepared},
+    worker::COMMITS_IN_FLIGHT,
+};
 use chatd_core::rpc::request::Read;
+use crossbeam_channel::bounded;
 
 use super::*;
+use crate::shards::start::Parts;
 
 /// Entries that were held because the log was full were told as durable.
 #[test]

@@ -4,6 +4,10 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::base::watchdog::Watchdog;
+use crate::shards::mailboxes::Sessions;
+use crate::shards::start::{Config, Parts};
+use crate::telemetry::metrics::Metrics;
 
 const FILE: &str = "SCRUB";
 const BUDGET_FILES: u64 = 16;

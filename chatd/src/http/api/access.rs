@@ -1,0 +1,132 @@
+//! Authenticates a request's API key, and checks its app, scope and rate limit. A route gets its state only
+//! through [`Access`], so none can skip the check.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::{
+    extract::{FromRequestParts, MatchedPath, RawPathParams},
+    http::{HeaderMap, StatusCode, header, request::Parts, uri::Authority},
+};
+use chat_admin::API_SCOPES;
+use chatd_core::base::level::Feature;
+use chatd_core::session::check_name;
+
+use super::error::Error;
+use super::input::Context;
+use super::state::Api;
+use crate::base::clock;
+use crate::http::admin::port::Caller;
+use crate::http::api_key;
+use crate::shards::caller::payer::Payer;
+
+/// The key that `--dev` accepts in every app, with every scope.
+pub(super) const DEV_KEY: &str = "chatd_dev";
+
+// Indexes into `API_SCOPES`.
+pub(super) const USERS_READ: usize = 0;
+pub(super) const USERS_WRITE: usize = 1;
+pub(super) const TOKENS_WRITE: usize = 2;
+pub(super) const GROUPS_READ: usize = 3;
+pub(super) const GROUPS_WRITE: usize = 4;
+pub(super) const MESSAGES_READ: usize = 5;
+pub(super) const MESSAGES_WRITE: usize = 6;
+pub(super) const WEBHOOKS_READ: usize = 7;
+pub(super) const WEBHOOKS_WRITE: usize = 8;
+pub(super) const USERS_EXPORT: usize = 9;
+pub(super) const USERS_ERASE: usize = 10;
+
+/// A request whose key belongs to the app in its path and has the scope.
+pub(super) struct Access<const SCOPE: usize>(pub Context);
+
+impl<const SCOPE: usize> FromRequestParts<Arc<Api>> for Access<SCOPE> {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Error> {
+        authorize(parts, api, API_SCOPES[SCOPE]).await.map(Self)
+    }
+}
+
+async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Context, Error> {
+    let forbidden = |code, text: String| Err(Error::new(StatusCode::FORBIDDEN, code, text));
+    let is_private = parts
+        .extensions
+        .get::<Caller>()
+        .is_some_and(|it| it.is_private);
+    if !is_private && !api.allow_plain {
+        return forbidden(
+            "TLS_REQUIRED",
+            "this port accepts only TLS from other machines: use https://".into(),
+        );
+    }
+    api.caller.check_feature(Feature::ServerApi)?;
+    let text = bearer_token(&parts.headers);
+    let key = if api.dev && text == DEV_KEY && is_local_host(parts) {
+        None
+    } else {
+        let stored = match api_key::id_of(text) {
+            Some(id) => api.keys.get(&api.caller, id).await?,
+            None => None,
+        };
+        let key = stored.filter(|key| api_key::hash(text) == key.hash[..]);
+        Some(key.ok_or_else(|| {
+            let unknown = "the API key is missing, wrong or revoked: send one from `chatctl api-key \
+                create` as `Authorization: Bearer <key>`";
+            Error::new(StatusCode::UNAUTHORIZED, "UNAUTHENTICATED", unknown)
+        })?)
+    };
+    let params = RawPathParams::from_request_parts(parts, api).await;
+    let params = params.map_err(|_| Error::invalid("the path is not percent-encoded UTF-8"))?;
+    let context = Context::new(Arc::clone(api), &params, parts);
+    if let Some(key) = key {
+        if key.app != context.app {
+            return forbidden(
+                "WRONG_APP",
+                format!("this key is valid only in the app {:?}", key.app),
+            );
+        }
+        if !key.scopes.iter().any(|it| it == scope) {
+            return forbidden(
+                "MISSING_SCOPE",
+                format!("this request needs a key with the scope {scope}"),
+            );
+        }
+    }
+    check_name("app", &context.app)?;
+    Payer::begin(&context.app, is_batch(parts));
+    // Only a valid key is charged, so nobody else can use up an app's limit or observe it.
+    let length = parts.headers.get(header::CONTENT_LENGTH);
+    let body_bytes = length.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
+    let cost = 1 + body_bytes.unwrap_or(0) / 1024;
+    let admitted = api.rate_limiter.admit(&context.app, clock::mono_ms(), cost);
+    admitted.map_err(|refusal| Error::rate_limited(refusal.retry_after_ms.unwrap_or(0)))?;
+    Ok(context)
+}
+
+/// Whether the route takes many items, which are paced.
+fn is_batch(parts: &Parts) -> bool {
+    let route = parts
+        .extensions
+        .get::<MatchedPath>()
+        .map_or("", MatchedPath::as_str);
+    route.ends_with("/batch") || route.ends_with("/users") || route.contains("/import/")
+}
+
+pub(super) fn bearer_token(headers: &HeaderMap) -> &str {
+    let value = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|it| it.to_str().ok());
+    match value.and_then(|value| value.split_once(' ')) {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
+        _ => "",
+    }
+}
+
+/// The development key is public, so a web page must not reach it through a DNS name of its own.
+fn is_local_host(parts: &Parts) -> bool {
+    let host = parts.headers.get(header::HOST);
+    let host = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    host.is_some_and(|it| {
+        let host = it.host().trim_matches(['[', ']']);
+        host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+    })
+}

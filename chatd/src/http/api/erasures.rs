@@ -1,0 +1,219 @@
+//! The routes that erase a user and return the receipts.
+
+use axum::{Extension, Json, body::Bytes};
+use chat_proto::{
+    error::{Code, Refusal},
+    limits::PAGE,
+};
+use chatd_core::rpc::service::erasure::{Found, Query};
+use chatd_core::schema::command::erasure::Erasure;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::access::{Access, USERS_ERASE};
+use super::error::Error;
+use super::input::{self, Context, Page, PageQuery};
+use crate::base::clock;
+use crate::object_storage::backup::soft_delete::Restorable;
+use crate::telemetry::logging::audit::Detail;
+use crate::workers::app_json::Id;
+use crate::workers::erasure::SERVER_NAME;
+
+/// What to erase beside the user's own data.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewErasure {
+    /// Also removes the user's messages and name from the conversations of others.
+    #[serde(default)]
+    messages: bool,
+}
+
+/// The last stage that an erasure has reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// The request is durable.
+    Requested,
+    /// No read returns the data, and the user's connections are closed.
+    Hidden,
+    /// The user has left all groups, the media files are deleted, and the name is free.
+    Removed,
+    /// Every node has reported that its disk no longer holds the data. A backup still does.
+    Purged,
+    /// Neither a node nor a backup holds the data.
+    Complete,
+}
+
+/// The receipt of an erasure. Times are in ms since 1970, and null until their stage is reached.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Receipt {
+    id: Id,
+    /// The user's id. The server does not keep the name.
+    user: Id,
+    messages: bool,
+    stage: Stage,
+    requested_ms: u64,
+    /// When the data must have left the disks of the nodes.
+    deadline_ms: u64,
+    hidden_ms: Option<u64>,
+    removed_ms: Option<u64>,
+    purged_ms: Option<u64>,
+    /// The disks were not purged by the deadline.
+    overdue: bool,
+    /// What the next stage waits for, one sentence each.
+    waiting_for: Vec<String>,
+}
+
+/// Erases a user. The data is hidden when the response arrives, and the receipt reports the later stages.
+#[utoipa::path(post, path = "/users/{user}/erasures", tag = "erasures", security(("key" = ["users:erase"])),
+    request_body = Option<NewErasure>, responses((status = OK, description = "The receipt.", body = Receipt)))]
+pub(super) async fn erase_user(
+    Access(context): Access<USERS_ERASE>,
+    body: Bytes,
+) -> Result<(Extension<Detail>, Result<Json<Receipt>, Error>), Error> {
+    let NewErasure { messages } = input::json(&body)?;
+    if context.name("user")? == SERVER_NAME {
+        return Err(Error::invalid(format!(
+            "{SERVER_NAME} is the author of the server's own changes and cannot be erased: name a user"
+        )));
+    }
+    let (eraser, requested_ms) = (&context.api.eraser, clock::now().unix_ms);
+    let new = Erasure {
+        app: context.app.clone(),
+        user: context.user("user", context.name("user")?)?.0,
+        messages,
+        requested_ms,
+        deadline_ms: requested_ms + eraser.deadline_ms(),
+        ..Erasure::default()
+    };
+    let id = eraser.request(&new).await?.id;
+    let detail = Detail("messages", messages.into());
+    Ok((Extension(detail), receipt(&context, id).await))
+}
+
+/// Returns the receipt of an erasure.
+#[utoipa::path(get, path = "/erasures/{erasure}", tag = "erasures", security(("key" = ["users:erase"])),
+    responses((status = OK, description = "The receipt.", body = Receipt)))]
+pub(super) async fn get_erasure(
+    Access(context): Access<USERS_ERASE>,
+) -> Result<Json<Receipt>, Error> {
+    receipt(&context, context.id("erasure")?).await
+}
+
+/// Lists the receipts of the app's erasures, oldest first.
+#[utoipa::path(get, path = "/erasures", tag = "erasures", security(("key" = ["users:erase"])),
+    params(PageQuery), responses((status = OK, description = "The receipts.", body = Page<Receipt>)))]
+pub(super) async fn list_erasures(
+    Access(context): Access<USERS_ERASE>,
+) -> Result<Json<Page<Receipt>>, Error> {
+    let (limit, after) = context.page(|text| Id::parse(text)?.0.checked_add(1))?;
+    // All apps share one list. Neither the cursor nor the length of a page may show the others' entries.
+    let (mut next, mut items) = (Some(after.unwrap_or(0)), Vec::new());
+    while let Some(first) = next.filter(|_| items.len() <= limit as usize) {
+        let query = Query::Erasures { first, limit: PAGE };
+        let found = context.api.eraser.ask(query).await?;
+        next = found.erasures.get(PAGE as usize - 1).map(|it| it.id + 1);
+        items.extend(receipts(&context, &found).await?);
+    }
+    let more = items.len() > limit as usize;
+    items.truncate(limit as usize);
+    let next_cursor = items.last().filter(|_| more).map(|it| it.id.0.to_string());
+    Ok(Json(Page { items, next_cursor }))
+}
+
+async fn receipt(context: &Context, id: u64) -> Result<Json<Receipt>, Error> {
+    let query = Query::Erasures {
+        first: id,
+        limit: 1,
+    };
+    let found = context.api.eraser.ask(query).await?;
+    let receipt = receipts(context, &found).await?.pop();
+    let unknown = || Refusal::new(Code::NotFound, "no such erasure in this app").into();
+    receipt
+        .filter(|it| it.id.0 == id)
+        .map(Json)
+        .ok_or_else(unknown)
+}
+
+/// The receipts of those erasures that belong to the request's app.
+async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Error> {
+    let backups = crate::object_storage::backup_jobs::read(&context.api.caller).await?;
+    let all = found.erasures.iter().zip(&found.purged_ms);
+    let own = all.filter(|(erasure, _)| erasure.app == context.app);
+    let receipt = |(erasure, &purged_ms): (&Erasure, &u64)| {
+        let waits = |sentence: &str| vec![sentence.to_owned()];
+        let (stage, waiting_for) = if erasure.hidden_ms == 0 {
+            (Stage::Requested, waits("a leader for every shard"))
+        } else if erasure.round == 0 {
+            (Stage::Hidden, waits("the removal of groups and media"))
+        } else if erasure.round > found.ledger.round {
+            (Stage::Removed, waits("the next purge round"))
+        } else if purged_ms == 0 {
+            (Stage::Removed, found.ledger.waiting.clone())
+        } else if (1..=purged_ms).contains(&backups.oldest_backup_ms) {
+            let expiry = "the expiry of the backups that began before the purge";
+            (Stage::Purged, waits(expiry))
+        } else if (1..=purged_ms).contains(&backups.elsewhere_ms) {
+            let deletion = "the deletion of the backups in an earlier destination: if no other \
+                            cluster needs them and this one has a verified backup, delete them, \
+                            and then run `chatctl backup forget-earlier`";
+            (Stage::Purged, waits(deletion))
+        } else {
+            (Stage::Complete, Vec::new())
+        };
+        let reached = |ms: u64| (ms != 0).then_some(ms);
+        let ended_ms = reached(purged_ms).unwrap_or_else(|| clock::now().unix_ms);
+        Receipt {
+            id: Id(erasure.id),
+            user: Id(erasure.user),
+            messages: erasure.messages,
+            stage,
+            requested_ms: erasure.requested_ms,
+            deadline_ms: erasure.deadline_ms,
+            hidden_ms: reached(erasure.hidden_ms),
+            removed_ms: reached(erasure.removed_ms),
+            purged_ms: reached(purged_ms),
+            overdue: ended_ms > erasure.deadline_ms,
+            waiting_for,
+        }
+    };
+    let mut receipts: Vec<_> = own.map(receipt).collect();
+    if receipts.iter().any(|it| it.stage == Stage::Complete) {
+        let restorable = context.api.soft_delete.survey(&backups).await;
+        if let Err(error) = &restorable {
+            let error = format!("{error:#}");
+            tracing::warn!(
+                error,
+                "soft-deleted objects cannot be listed, so no erasure is reported as complete"
+            );
+        }
+        for receipt in receipts.iter_mut().filter(|it| it.stage == Stage::Complete) {
+            if let Some(cause) = soft_delete_wait(receipt, restorable.as_ref().ok()) {
+                receipt.stage = Stage::Purged;
+                receipt.waiting_for.push(cause.into());
+            }
+        }
+    }
+    Ok(receipts)
+}
+
+/// Why a bucket may still restore the data of an erasure that is otherwise complete.
+fn soft_delete_wait(receipt: &Receipt, restorable: Option<&Restorable>) -> Option<&'static str> {
+    let Some(restorable) = restorable else {
+        return Some(
+            "a listing of the bucket's soft-deleted objects: the node's log says why it fails",
+        );
+    };
+    let purged_ms = receipt.purged_ms?;
+    let files_deleted_ms = receipt.removed_ms.unwrap_or(purged_ms);
+    if restorable
+        .oldest_backup_ms
+        .is_some_and(|it| it <= purged_ms)
+    {
+        Some("the end of the bucket's soft delete period for the deleted backups")
+    } else if clock::now().unix_ms < files_deleted_ms + restorable.media_retention_ms? {
+        Some("the end of the bucket's soft delete period for the deleted media files")
+    } else {
+        None
+    }
+}

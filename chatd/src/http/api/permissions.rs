@@ -1,0 +1,166 @@
+//! The routes for the permissions of an app and of its groups.
+
+use std::time::Duration;
+
+use axum::{Extension, Json, body::Bytes};
+use chat_proto::{
+    frame::{self, Body},
+    ids::InboxKey,
+};
+use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::permissions::{PolicyChange, home_of};
+use chatd_core::schema::rows::policy::{Policy, Right};
+use chatd_core::schema::settings::subscription::Subscription;
+use futures_util::TryStreamExt as _;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::access::{Access, GROUPS_WRITE, USERS_READ, USERS_WRITE};
+use super::error::Error;
+use super::groups::{self, Group};
+use super::input::{self, Context, id_bytes};
+use crate::shards::caller::unexpected;
+use crate::telemetry::logging::audit::Detail;
+use crate::workers::app_json::permissions::GroupPermissions;
+use crate::workers::erasure::SERVER_NAME;
+
+/// How often a shard is asked whether it has a new policy.
+const SPREAD_POLL: Duration = Duration::from_millis(20);
+
+/// What the users of an app may do. Everything is allowed by default, and the backend always may. A
+/// request changes the fields that it has.
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AppPermissions {
+    /// Write to a user with whom they have no direct conversation yet.
+    #[schema(nullable = false)]
+    start_direct: Option<bool>,
+    /// Create groups, including encrypted conversations.
+    #[schema(nullable = false)]
+    create_groups: Option<bool>,
+    #[schema(nullable = false)]
+    create_channels: Option<bool>,
+    /// Upload files.
+    #[schema(nullable = false)]
+    upload: Option<bool>,
+    /// Change this field of their own profile.
+    #[schema(nullable = false)]
+    set_display_name: Option<bool>,
+    #[schema(nullable = false)]
+    set_avatar_url: Option<bool>,
+    #[schema(nullable = false)]
+    set_custom: Option<bool>,
+}
+
+impl AppPermissions {
+    const fn fields(&mut self) -> [(Right, &mut Option<bool>); 7] {
+        [
+            (Right::StartDirect, &mut self.start_direct),
+            (Right::CreateGroups, &mut self.create_groups),
+            (Right::CreateChannels, &mut self.create_channels),
+            (Right::Upload, &mut self.upload),
+            (Right::SetDisplayName, &mut self.set_display_name),
+            (Right::SetAvatarUrl, &mut self.set_avatar_url),
+            (Right::SetCustom, &mut self.set_custom),
+        ]
+    }
+}
+
+impl From<Policy> for AppPermissions {
+    fn from(policy: Policy) -> Self {
+        let mut all = Self::default();
+        for (right, field) in all.fields() {
+            *field = Some(policy.allows(right));
+        }
+        all
+    }
+}
+
+/// Returns what the app's users may do.
+#[utoipa::path(get, path = "/permissions", tag = "permissions", security(("key" = ["users:read"])),
+    responses((status = OK, description = "The permissions.", body = AppPermissions)))]
+pub(super) async fn get_permissions(
+    Access(context): Access<USERS_READ>,
+) -> Result<Json<AppPermissions>, Error> {
+    let (app, home) = app_and_home(&context)?;
+    let policy = call(&context, home, Call::Read(Query::Policy { app })).await?;
+    Ok(Json(policy.into()))
+}
+
+/// Changes what the app's users may do. The change holds for every request after the response.
+#[utoipa::path(patch, path = "/permissions", tag = "permissions", security(("key" = ["users:write"])),
+    request_body = Option<AppPermissions>, responses((status = OK, description = "The permissions.", body = AppPermissions)))]
+pub(super) async fn set_permissions(
+    Access(context): Access<USERS_WRITE>,
+    body: Bytes,
+) -> Result<(Extension<Detail>, Json<AppPermissions>), Error> {
+    let mut update: AppPermissions = input::json(&body)?;
+    let detail = Detail::of_set_fields("permissions", &update);
+    let (app, home) = app_and_home(&context)?;
+    let mut change = PolicyChange {
+        app,
+        ..PolicyChange::default()
+    };
+    for (right, field) in update.fields() {
+        match field {
+            Some(true) => change.allow |= right.bit(),
+            Some(false) => change.deny |= right.bit(),
+            None => {}
+        }
+    }
+    let policy = call(&context, home, Call::Policy(change)).await?;
+    let caller = &context.api.caller;
+    let spread = |shard| async move {
+        while policy_of(
+            &caller
+                .call(shard, Call::Read(Query::Policy { app }))
+                .await?,
+        )?
+        .version
+            < policy.version
+        {
+            tokio::time::sleep(SPREAD_POLL).await;
+        }
+        Ok::<_, Error>(())
+    };
+    // The two halves of a shard have the same policy when they part, and no outbox holds a newer one.
+    context.at_every_shard(spread).try_collect::<()>().await?;
+    Ok((Extension(detail), Json(policy.into())))
+}
+
+/// Changes who may do what in a group.
+#[utoipa::path(patch, path = "/groups/{group}/permissions", tag = "permissions", security(("key" = ["groups:write"])),
+    request_body = GroupPermissions, responses((status = OK, description = "The group.", body = Group)))]
+pub(super) async fn set_group_permissions(
+    Access(context): Access<GROUPS_WRITE>,
+    body: Bytes,
+) -> Result<(Extension<Detail>, Json<Group>), Error> {
+    context.api.caller.check_feature(Feature::Permissions)?;
+    let update: GroupPermissions = input::json(&body)?;
+    let detail = Detail::of_set_fields("permissions", &update);
+    let configure = frame::GroupConfigure {
+        permissions: Some(update.into()),
+        op_id: id_bytes(context.operation_id()?),
+        group: context.id("group")?,
+    };
+    let group = groups::change(&context, SERVER_NAME, Body::GroupConfigure(configure)).await?;
+    Ok((Extension(detail), group))
+}
+
+fn app_and_home(context: &Context) -> Result<(u64, InboxKey), Error> {
+    let (caller, app) = (&context.api.caller, Subscription::hash_of(&context.app));
+    caller.check_feature(Feature::Permissions)?;
+    Ok((app, home_of(app)))
+}
+
+async fn call(context: &Context, home: InboxKey, call: Call) -> Result<Policy, Error> {
+    policy_of(&context.api.caller.call_home(home, call).await?)
+}
+
+fn policy_of(reply: &Reply) -> Result<Policy, Error> {
+    match *reply {
+        Reply::Policy(policy) => Ok(policy),
+        _ => Err(unexpected().into()),
+    }
+}

@@ -1,0 +1,214 @@
+//! Stores users' files. Rows at the user's shard record each file and the quota, and the bytes go from
+//! the client to a folder or a bucket without entering the log.
+//!
+//! Every step is idempotent and keeps nothing in memory, so any node can continue an upload. The store
+//! changes before the row does: a file is `Stored` only once it is whole, and its row is deleted only
+//! once its bytes are gone.
+
+pub(super) mod backend;
+mod blocks;
+pub(super) mod bucket;
+pub(super) mod folder;
+mod headers;
+pub(crate) mod http;
+mod orphans;
+pub(super) mod parts;
+mod relay;
+mod removal;
+mod requests;
+mod signature;
+pub(crate) mod store;
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use chat_proto::{
+    error::{Code, Refusal},
+    frame,
+    ids::UserId,
+    media::PATH,
+};
+use chatd_core::rpc::service::media::{MediaQuery, MediaRows};
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::media::{MediaChange, MediaFile, MediaState, MediaStep};
+use tokio::sync::Semaphore;
+
+use self::backend::{StoreError, base_url};
+use self::store::Store;
+use super::ownership::Ownership;
+use crate::base::memory_limit::memory_budget_bytes;
+use crate::settings::Settings;
+use crate::shards::caller::{Caller, unexpected};
+use crate::telemetry::metrics::Metrics;
+
+/// The most requests of sessions that a node serves at once. Further ones get OVERLOADED.
+const MAX_REQUESTS: usize = 512;
+/// The most HTTP requests that a node serves at once. Further ones get status 503.
+const MAX_TRANSFERS: usize = 1024;
+/// The buffers of one HTTP request: those of hyper and TLS, and the chunks on their way to or from the disk.
+const TRANSFER_BYTES: u64 = 256 << 10;
+
+/// The number of HTTP requests whose buffers fit into an eighth of the memory budget.
+fn max_transfers(budget_bytes: u64) -> usize {
+    let fitting = usize::try_from(budget_bytes / 8 / TRANSFER_BYTES);
+    fitting.map_or(MAX_TRANSFERS, |it| it.clamp(16, MAX_TRANSFERS))
+}
+
+/// The media service of one node.
+pub(crate) struct Media {
+    caller: Caller,
+    pub(crate) ownership: Arc<Ownership>,
+    metrics: Arc<Metrics>,
+    /// The file store, or `None` if the node stores no files.
+    store: Option<Store>,
+    /// The prefix before the path of a stable address. It may be empty.
+    public_url: String,
+    file_bytes: u64,
+    quota_bytes: u64,
+    upload_timeout_ms: u64,
+    url_lifetime_s: u64,
+    requests: Arc<Semaphore>,
+    transfers: Arc<Semaphore>,
+}
+
+pub(crate) fn not_found() -> Refusal {
+    let gone = "there is no such file: it was deleted, or its upload was not finished in time";
+    Refusal::new(Code::NotFound, gone)
+}
+
+impl Media {
+    /// Opens the store that the settings name, without touching it.
+    pub(crate) fn open(
+        settings: &Settings,
+        is_cluster: bool,
+        caller: Caller,
+        ownership: &Arc<Ownership>,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Arc<Self>> {
+        let (own, store) = (&settings.media, Store::open(settings, is_cluster)?);
+        if store.is_none() && own.enabled {
+            tracing::info!("media is off, because a cluster needs media.url to store files");
+        }
+        Ok(Arc::new(Self {
+            caller,
+            ownership: Arc::clone(ownership),
+            metrics: Arc::clone(metrics),
+            store,
+            public_url: base_url("media.public_url", own.public_url.as_deref())?,
+            file_bytes: own.file_bytes,
+            quota_bytes: own.quota_bytes,
+            upload_timeout_ms: own.upload_timeout_s * 1_000,
+            url_lifetime_s: own.url_lifetime_s,
+            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            transfers: Arc::new(Semaphore::new(max_transfers(memory_budget_bytes(
+                settings.edge.memory_bytes,
+            )))),
+        }))
+    }
+
+    /// Whether the node has a store.
+    pub(crate) const fn is_on(&self) -> bool {
+        self.store.is_some()
+    }
+
+    /// The other origins that a browser contacts for files.
+    pub(crate) fn origins(&self) -> Vec<String> {
+        self.store.as_ref().map(Store::origins).unwrap_or_default()
+    }
+
+    fn store(&self) -> Result<&Store, Refusal> {
+        let off = || {
+            Refusal::new(
+                Code::Unsupported,
+                "this node stores no files: see media.url",
+            )
+        };
+        self.store.as_ref().ok_or_else(off)
+    }
+
+    /// Refuses an upload if this cluster is a restored copy and the store belongs to its source.
+    async fn check_writable(&self) -> Result<(), Refusal> {
+        let is_read_only = self
+            .ownership
+            .is_read_only(self.ownership.media.as_ref(), &self.caller)
+            .await;
+        if is_read_only.map_err(|error| self.owner_unknown(error))? {
+            let copy = "this server is a copy of another one, and cannot store files without a media.url of its own";
+            return Err(Refusal::new(Code::NotAllowed, copy));
+        }
+        Ok(())
+    }
+
+    fn owner_unknown(&self, error: anyhow::Error) -> Refusal {
+        error
+            .downcast()
+            .unwrap_or_else(|error| self.failed(StoreError::Unreachable(format!("{error:#}"))))
+    }
+
+    /// Makes a call at a user's shard.
+    async fn call(&self, user: u64, call: Call) -> Result<MediaRows, Refusal> {
+        match self.caller.call_home(UserId(user).key(), call).await? {
+            Reply::Media(rows) => Ok(rows),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Reads the row of a file, and its user's usage.
+    async fn rows(&self, user: u64, id: u64) -> Result<MediaRows, Refusal> {
+        let query = Query::Media(MediaQuery::File { user, id });
+        self.call(user, Call::Read(query)).await
+    }
+
+    /// Reads a page of a user's files, and the usage.
+    async fn page(&self, user: u64, after: u64) -> Result<MediaRows, Refusal> {
+        let query = Query::Media(MediaQuery::List { user, after });
+        self.call(user, Call::Read(query)).await
+    }
+
+    /// Commits a step, and returns the row that the file's id has afterwards.
+    async fn commit(
+        &self,
+        file: &MediaFile,
+        step: MediaStep,
+    ) -> Result<Option<MediaFile>, Refusal> {
+        let change = MediaChange {
+            user: file.user,
+            id: file.id,
+            secret: file.secret.clone(),
+            step: Some(step),
+        };
+        let mut rows = self.call(file.user, Call::Media(change)).await?;
+        Ok(rows.files.pop())
+    }
+
+    /// Counts and logs a failure of the store. The client learns its kind, but not the store's address.
+    fn failed(&self, error: StoreError) -> Refusal {
+        let cause = match &error {
+            StoreError::Gone => return not_found(),
+            StoreError::Full(_) => "is full",
+            StoreError::Unreachable(_) => "is unreachable",
+            StoreError::Other(_) => "refuses the request",
+        };
+        self.metrics.media.store_errors.inc();
+        self.metrics.refusals.record(
+            &crate::telemetry::refusals::causes::MEDIA_STORE,
+            None,
+            &error,
+        );
+        let message =
+            format!("the media store {cause}: try again later; the server's log has the details");
+        Refusal::new(Code::StorageUnavailable, message)
+    }
+
+    fn shown(&self, file: &MediaFile) -> frame::MediaFile {
+        frame::MediaFile {
+            id: file.id,
+            url: format!("{}{PATH}{}", self.public_url, file.address()),
+            size_bytes: file.size_bytes,
+            mime_type: file.mime_type.clone(),
+            name: file.name.clone(),
+            created_ms: file.created_ms,
+            finished: file.state() == MediaState::Stored,
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Removes erased users' files that no row names. Only a restore leaves such files: those that were uploaded after
+//! the backup, those of a lost shard, and those that a copy had to leave to its source.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use chat_proto::{error::Refusal, media::Address};
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::backup::{BackupStep, Provenance};
+use chatd_core::schema::command::media::MediaFile;
+
+use super::Media;
+use crate::object_storage::backup_jobs;
+
+impl Media {
+    /// `erased_ms` has the time of each user's erasure. A later file belongs to a new user of the same name, whom a
+    /// newer backup may have.
+    pub(crate) async fn remove_orphans(
+        &self,
+        provenance: &Provenance,
+        erased_ms: &BTreeMap<u64, u64>,
+    ) -> Result<(), Refusal> {
+        // A copy searches for the files of all its erasures when it becomes the owner.
+        if !self.is_on() || *provenance == Provenance::default() || provenance.role().acts_as_copy()
+        {
+            return Ok(());
+        }
+        let (ownership, caller) = (&self.ownership, &self.caller);
+        let users = erased_ms.keys().copied().collect();
+        let found = self.store()?.files_of(users).await;
+        let mut has_kept = false;
+        for (address, written) in found.map_err(|error| self.failed(error))? {
+            let access = ownership.access(ownership.media.as_ref(), caller).await;
+            let access = access.map_err(|it| self.owner_unknown(it))?;
+            let is_newer = written > UNIX_EPOCH + Duration::from_millis(erased_ms[&address.user]);
+            if !(is_newer || access.may_have_unrelated || provenance.source_may_run) {
+                self.erase_unless_listed(address).await?;
+            } else if !self.is_listed(address).await? {
+                tracing::warn!(
+                    prefix = format!("files/{:016x}{:016x}", address.user, address.id),
+                    is_newer,
+                    "an erasure keeps an unknown file, which may belong to a later user of that name or to another cluster"
+                );
+                has_kept = true;
+            }
+        }
+        if has_kept && caller.check_feature(Feature::Ownership).is_ok() {
+            backup_jobs::update(caller, BackupStep::FilesKept(())).await?;
+        }
+        Ok(())
+    }
+
+    async fn is_listed(&self, address: Address) -> Result<bool, Refusal> {
+        let rows = self.rows(address.user, address.id).await?.files;
+        Ok(rows.iter().any(|it| it.address() == address))
+    }
+
+    /// Removes a file of an erased user. The erasure itself removes one that has a row.
+    pub(crate) async fn erase_unless_listed(&self, address: Address) -> Result<(), Refusal> {
+        if self.is_listed(address).await? {
+            return Ok(());
+        }
+        let file = MediaFile {
+            user: address.user,
+            id: address.id,
+            secret: address.secret.to_be_bytes().to_vec().into(),
+            ..MediaFile::default()
+        };
+        self.erase_bytes(&file).await
+    }
+}

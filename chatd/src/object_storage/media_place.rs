@@ -1,0 +1,59 @@
+//! The place that the `media` settings name.
+
+use anyhow::{Context as _, Result};
+use chat_objects::{Location, Objects, StoreOptions};
+
+use crate::settings::Settings;
+
+/// The storage that the `media` settings name.
+#[derive(Clone)]
+pub(crate) struct Place {
+    pub(crate) location: Location,
+    options: StoreOptions,
+}
+
+impl Place {
+    /// Returns `None` if media is off.
+    pub(crate) fn of(settings: &Settings, is_cluster: bool) -> Result<Option<Self>> {
+        if settings.media.enabled {
+            Self::configured(settings, is_cluster)
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// The same, even if users may not upload and download.
+    pub(crate) fn configured(settings: &Settings, is_cluster: bool) -> Result<Option<Self>> {
+        let location = match &settings.media.url {
+            Some(url) => url.parse().context("media.url")?,
+            None if is_cluster => return Ok(None),
+            None => Location::Folder(settings.data.join("media")),
+        };
+        let options = options(settings);
+        Ok(Some(Self { location, options }))
+    }
+
+    /// Opens the storage as plain objects, for a backup or a restore.
+    pub(crate) fn open(&self) -> Result<Objects> {
+        Objects::open(&self.location, &self.options).context("media.url")
+    }
+}
+
+pub(super) fn options(settings: &Settings) -> StoreOptions {
+    let own = &settings.media;
+    StoreOptions {
+        endpoint: own.s3_endpoint.clone(),
+        region: own.s3_region.clone(),
+        access_key_file: own.s3_access_key_file.clone(),
+        secret_key_file: own.s3_secret_key_file.clone(),
+        ca_file: own.s3_ca_file.clone(),
+        instance_credentials: own.s3_instance_credentials,
+        kms_key_id: own.s3_kms_key_id.clone(),
+        azure_account: own.azure_account.clone(),
+        azure_key_file: own.azure_key_file.clone(),
+        azure_endpoint: own.azure_endpoint.clone(),
+        gcs_key_file: own.gcs_key_file.clone(),
+        gcs_endpoint: own.gcs_endpoint.clone(),
+        ..StoreOptions::default()
+    }
+}

@@ -1,0 +1,205 @@
+//! Keeps a restored cluster from harming its source. `docs/decisions/0072` has the design.
+//!
+//! Shard 0 records the cluster's role, and leases in `backup.url` and `media.url` show who uses those. Whatever writes
+//! there, deletes there or calls a receiver asks [`Ownership`] first.
+
+mod decision;
+pub(crate) mod lease;
+mod location;
+mod renewal;
+
+use std::{collections::BTreeSet, fs, sync::Arc};
+
+use anyhow::{Context as _, Result};
+use arc_swap::{ArcSwap, ArcSwapOption};
+use chat_proto::error::Refusal;
+use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::backup::{BackupStep, Provenance, Role};
+use chatd_core::schema::rows::keys;
+use prost::Message as _;
+use tokio::sync::SetOnce;
+
+use self::lease::{Holder, Kind};
+use self::location::{Access, Location};
+use super::backup_jobs;
+use super::destination::{Destination, Source};
+use super::media_place::Place;
+use crate::base::private_dir::PrivateDir;
+use crate::settings::{RestoreMode, Settings};
+use crate::shards::caller::{Caller, unexpected};
+
+/// The file with this node's decision, until shard 0 has one. That needs feature level 6.
+const FILE: &str = "PROVENANCE";
+const FILE_BYTES: u64 = 4_096;
+
+/// The reason why a restored copy runs no backup job.
+pub(crate) const READ_ONLY: &str = "this cluster is a copy, and `backup.url` belongs to another cluster: give it an \
+    empty location of its own, or if it replaces its source, run `chatctl cluster promote`";
+
+/// A cluster's identity and role.
+pub(crate) struct Standing {
+    pub holder: Holder,
+    pub provenance: Provenance,
+    /// Whether the cluster can no longer run a version without leases.
+    pub is_finalized: bool,
+    pub has_backups: bool,
+}
+
+impl Standing {
+    fn kind(&self) -> Kind {
+        match self.provenance.role() {
+            Role::Copy | Role::Successor => Kind::Copy,
+            Role::Owner if self.is_finalized && !self.provenance.source_may_run => Kind::Owner,
+            Role::Owner | Role::Unconfirmed => Kind::Unconfirmed,
+        }
+    }
+
+    /// Whether the cluster may call a webhook.
+    pub(crate) fn may_call(&self, url: &str) -> bool {
+        !(self.provenance.role().acts_as_copy()
+            && self.provenance.receivers.contains(&receiver_digest(url)))
+    }
+}
+
+pub(crate) fn receiver_digest(url: &str) -> u64 {
+    keys::word(blake3::hash(url.as_bytes()).as_bytes(), 0)
+}
+
+/// The other clusters in this one's locations.
+#[derive(Default)]
+pub(crate) struct Neighbours {
+    /// The clusters that have backups in `backup.url` and are not ancestors of this one.
+    pub with_backups: Vec<u64>,
+    /// The union of [`Access::shared_with`] over the locations that this cluster writes to.
+    pub shared_with: BTreeSet<u64>,
+}
+
+/// What one node knows of its cluster's role and locations.
+pub(crate) struct Ownership {
+    pub mode: RestoreMode,
+    pub backups: Option<Location>,
+    /// The media location, or `None` for the folder in a standalone node's data directory, which nobody shares.
+    pub media: Option<Location>,
+    pub neighbours: ArcSwap<Neighbours>,
+    /// Set once `neighbours` has its first value.
+    surveyed: SetOnce<()>,
+    source: Option<Location>,
+    folder: PrivateDir,
+    /// The content of [`FILE`].
+    uncommitted: ArcSwapOption<Provenance>,
+    standing: ArcSwapOption<Standing>,
+}
+
+impl Ownership {
+    /// Builds the state from the settings and the data directory, without sending any request.
+    pub(crate) fn open(settings: &Settings) -> Result<Self> {
+        let (folder, lease_s) = (PrivateDir::open(&settings.data)?, settings.backup.lease_s);
+        let uncommitted = folder
+            .read(FILE, FILE_BYTES)?
+            .map(|it| Provenance::decode(&*it))
+            .transpose();
+        let uncommitted = uncommitted
+            .with_context(|| format!("{} is corrupt", folder.path().join(FILE).display()))?;
+        Ok(Self {
+            mode: settings.restore.mode,
+            backups: Destination::of(settings)?
+                .map(|it| Location::new("backup.url", lease_s, move || it.objects())),
+            media: Place::configured(settings, true)?
+                .map(|it| Location::new("media.url", lease_s, move || it.open())),
+            neighbours: ArcSwap::default(),
+            surveyed: SetOnce::new(),
+            source: Source::of(settings)?
+                .map(|it| Location::new("restore.url", lease_s, move || it.objects())),
+            folder,
+            uncommitted: ArcSwapOption::from_pointee(uncommitted),
+            standing: ArcSwapOption::empty(),
+        })
+    }
+
+    pub(crate) fn own_locations(&self) -> impl Iterator<Item = &Location> {
+        self.backups.iter().chain(&self.media)
+    }
+
+    /// This node's decision, while shard 0 lacks it.
+    pub(crate) fn uncommitted(&self) -> Option<Provenance> {
+        self.uncommitted.load().as_deref().cloned()
+    }
+
+    /// Stores this node's decision. The next refresh proposes it to shard 0.
+    pub(crate) fn store(&self, provenance: Provenance) -> Result<()> {
+        self.folder.replace(FILE, &provenance.encode_to_vec())?;
+        self.uncommitted.store(Some(Arc::new(provenance)));
+        Ok(())
+    }
+
+    /// Reads the identity and the role from shard 0.
+    pub(crate) async fn refresh(&self, caller: &Caller) -> Result<Arc<Standing>, Refusal> {
+        let is_finalized = caller.check_feature(Feature::Ownership).is_ok();
+        if let Some(decision) = self.uncommitted().filter(|_| is_finalized)
+            && backup_jobs::update(caller, BackupStep::Restored(decision))
+                .await
+                .is_ok()
+        {
+            self.uncommitted.store(None);
+            // If the file stays, the next start proposes it again, without effect.
+            drop(fs::remove_file(self.folder.path().join(FILE)));
+        }
+        let (uncommitted, jobs) = (self.uncommitted(), backup_jobs::read(caller).await?);
+        let has_backups = jobs.oldest_backup_ms != 0
+            && (jobs.last_success.is_some() || !jobs.ancestors.is_empty());
+        let standing = Arc::new(Standing {
+            holder: Holder {
+                cluster: jobs.cluster,
+                generation: generation(caller).await?,
+                ancestors: jobs.ancestors,
+            },
+            provenance: uncommitted.or(jobs.provenance).unwrap_or_default(),
+            is_finalized,
+            has_backups,
+        });
+        self.standing.store(Some(Arc::clone(&standing)));
+        Ok(standing)
+    }
+
+    /// The last known identity and role. While a node runs, the role only gains rights, so an old one is safe.
+    pub(crate) async fn standing(&self, caller: &Caller) -> Result<Arc<Standing>, Refusal> {
+        match self.standing.load_full() {
+            Some(standing) => Ok(standing),
+            None => self.refresh(caller).await,
+        }
+    }
+
+    /// What the cluster may do in [`Self::backups`] or [`Self::media`].
+    pub(crate) async fn access(
+        &self,
+        location: Option<&Location>,
+        caller: &Caller,
+    ) -> Result<Access> {
+        match location {
+            Some(location) => location.access(&*self.standing(caller).await?).await,
+            None => Ok(Access::default()),
+        }
+    }
+
+    /// Like [`Self::access`], but sends a request only if the cluster is a restored copy.
+    pub(crate) async fn is_read_only(
+        &self,
+        location: Option<&Location>,
+        caller: &Caller,
+    ) -> Result<bool> {
+        let is_copy = location.is_some() && self.standing(caller).await?.kind() == Kind::Copy;
+        Ok(is_copy && self.access(location, caller).await?.is_read_only)
+    }
+}
+
+async fn generation(caller: &Caller) -> Result<u32, Refusal> {
+    if caller.check_feature(Feature::Import).is_err() {
+        return Ok(lease::UNKNOWN_GENERATION);
+    }
+    match caller.call(SYSTEM, Call::Read(Query::Settings)).await? {
+        Reply::Settings(settings) => Ok(settings.generation),
+        _ => Err(unexpected()),
+    }
+}

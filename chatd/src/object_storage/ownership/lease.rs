@@ -1,0 +1,195 @@
+//! The objects by which a cluster shows that it uses a location. `docs/internals/format.md` lists them.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use chat_objects::{ErrorKind, Objects, StoreError};
+use object_store::{ObjectStoreExt as _, PutPayload, path::Path};
+use serde::{Deserialize, Serialize};
+
+use crate::base::clock;
+
+const LEASES: &str = "owners";
+const RENEWALS: &str = "renewals";
+/// Renewals have one folder for each such period, so that a reader lists only the recent ones.
+const PERIOD_MS: u64 = 600_000;
+/// The difference between two clusters' clocks that is tolerated.
+const SKEW_MS: u64 = 300_000;
+/// The highest value of `backup.lease_s`.
+const MAX_DURATION_S: u64 = 3_600;
+/// Before feature level 4 no call reads the generation, so all instances of a cluster have this one.
+pub(super) const UNKNOWN_GENERATION: u32 = 1;
+
+/// One running instance of a cluster. A restore from disk snapshots keeps the ID, and changes the generation.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Holder {
+    pub cluster: u64,
+    pub generation: u32,
+    pub ancestors: Vec<u64>,
+}
+
+impl Holder {
+    pub(crate) fn lineage(&self) -> impl Iterator<Item = u64> {
+        self.ancestors.iter().copied().chain([self.cluster])
+    }
+
+    pub(super) fn is(&self, other: &Self) -> bool {
+        (self.cluster, self.generation) == (other.cluster, other.generation)
+    }
+
+    /// Whether both have a common history, and so may list the same files and receivers.
+    pub(super) fn is_related(&self, other: &Self) -> bool {
+        self.lineage()
+            .any(|own| other.lineage().any(|it| it == own))
+    }
+}
+
+/// What a lease says about its holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    /// When the lease has expired, nobody uses the holder's files.
+    Owner,
+    /// The holder is a copy, and the location is not its source's.
+    Copy,
+    /// The holder, or its source, may go on with a version that has no leases.
+    #[serde(other)]
+    Unconfirmed,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct Lease {
+    pub holder: Holder,
+    pub kind: Kind,
+    pub duration_s: u64,
+    pub renewed_ms: u64,
+    pub has_backups: bool,
+}
+
+/// Whether any holder has made backups. A share that is not mounted gets leases, but lacks those backups.
+pub(crate) async fn any_has_backups(objects: &Objects) -> Result<bool, StoreError> {
+    match Lease::read_all(objects, &Holder::default()).await {
+        Err(error) if error.kind == ErrorKind::Credentials => Ok(false),
+        all => Ok(all?.values().any(|it| it.has_backups)),
+    }
+}
+
+fn is_number(name: &str) -> bool {
+    name.parse::<u64>().is_ok()
+}
+
+impl Lease {
+    /// It has the kind, because a locked bucket keeps the first content under each name.
+    fn name(&self) -> String {
+        let Holder {
+            cluster,
+            generation,
+            ..
+        } = self.holder;
+        let kind = match self.kind {
+            Kind::Owner => "owner",
+            Kind::Unconfirmed => "unconfirmed",
+            Kind::Copy => "copy",
+        };
+        format!("{cluster:016x}-{generation:08x}-{kind}")
+    }
+
+    fn renewals(&self) -> Path {
+        Path::from(RENEWALS).join(self.name())
+    }
+
+    pub(super) fn duration(&self) -> Duration {
+        Duration::from_secs(self.duration_s.min(MAX_DURATION_S))
+    }
+
+    /// A renewal from before this time has expired by any plausible clock.
+    fn horizon_ms(&self) -> u64 {
+        clock::now()
+            .unix_ms
+            .saturating_sub(self.duration().as_secs() * 1_000 + SKEW_MS)
+    }
+
+    pub(super) fn is_long_expired(&self) -> bool {
+        self.renewed_ms < self.horizon_ms()
+    }
+
+    /// Writes the lease. A store that refuses to overwrite it gets an empty object that is named by the time.
+    pub(super) async fn write(&self, objects: &Objects) -> Result<(), StoreError> {
+        let (store, path) = (objects.store(), Path::from(LEASES).join(self.name()));
+        let json = serde_json::to_vec(self).expect("texts and numbers");
+        let Err(error) = store.put(&path, json.into()).await else {
+            return Ok(());
+        };
+        let error = objects.explain(&error);
+        if error.kind == ErrorKind::Unreachable || store.head(&path).await.is_err() {
+            return Err(error);
+        }
+        let period = self
+            .renewals()
+            .join((self.renewed_ms / PERIOD_MS).to_string());
+        let renewal = period.join(self.renewed_ms.to_string());
+        store
+            .put(&renewal, PutPayload::new())
+            .await
+            .map(drop)
+            .map_err(|_| error)
+    }
+
+    /// Deletes the renewals that no reader looks at, up to the first one that is still locked.
+    pub(super) async fn prune(&self, objects: &Objects) -> anyhow::Result<()> {
+        let (store, needed) = (objects.store(), self.horizon_ms() / PERIOD_MS);
+        for period in store
+            .list_with_delimiter(Some(&self.renewals()))
+            .await?
+            .common_prefixes
+        {
+            if period
+                .filename()
+                .and_then(|it| it.parse().ok())
+                .is_some_and(|it: u64| it + 1 < needed)
+            {
+                for renewal in objects.sizes(&period, is_number).await?.keys() {
+                    store.delete(renewal).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The leases in a location, by name. Only those of `reader`'s relatives have their newest time.
+    pub(super) async fn read_all(
+        objects: &Objects,
+        reader: &Holder,
+    ) -> Result<BTreeMap<String, Self>, StoreError> {
+        let is_name = |name: &str| {
+            name.bytes()
+                .all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        };
+        let (store, mut all) = (objects.store(), BTreeMap::new());
+        for (path, _) in objects
+            .sizes(&LEASES.into(), is_name)
+            .await?
+            .iter()
+            .filter(|it| *it.1 <= 4_096)
+        {
+            let json = async { store.get(path).await?.bytes().await }.await;
+            let Ok(mut lease) =
+                serde_json::from_slice::<Self>(&json.map_err(|it| objects.explain(&it))?)
+            else {
+                continue;
+            };
+            if reader.is_related(&lease.holder) && !reader.is(&lease.holder) {
+                for period in
+                    lease.horizon_ms() / PERIOD_MS..=(clock::now().unix_ms + SKEW_MS) / PERIOD_MS
+                {
+                    let renewals = objects
+                        .sizes(&lease.renewals().join(period.to_string()), is_number)
+                        .await?;
+                    let times = renewals.keys().filter_map(|it| it.filename()?.parse().ok());
+                    lease.renewed_ms = times.fold(lease.renewed_ms, u64::max);
+                }
+            }
+            all.insert(lease.name(), lease);
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,249 @@
+//! Notifies devices through APNs and FCM with the credentials of the `push` settings, and checks those
+//! credentials with the providers.
+
+mod alert;
+mod apns;
+mod fcm;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, anyhow};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use chat_net::trust::Verifier;
+use chat_proto::frame::NativePush;
+use chat_proto::frame::push_subscribe::To;
+use chatd_core::access::queued::Item;
+use chatd_core::base::address::Policy;
+use chatd_core::schema::command::queues::token_issuer;
+use chatd_core::schema::rows::queue::PushTarget;
+use serde_json::Value;
+
+use super::client::Client;
+use super::pushed::Pushed;
+use crate::base::clock;
+use crate::settings::table::PushSettings;
+use crate::shards::caller::Caller;
+use crate::telemetry::metrics::Metrics;
+
+pub(super) use alert::Alert;
+
+/// FCM asks its senders to wait at least this long.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How often credentials that have failed are checked again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// For how long a provider keeps a notification for a device that is offline.
+const TTL_SECONDS: u64 = 86_400;
+/// The operator chooses these URLs, and may name a proxy in a private network.
+const POLICY: Policy = Policy {
+    allow_private: true,
+    setting: "push.allow_private",
+};
+
+/// A provider with its credentials.
+pub(crate) enum Provider {
+    Apns(apns::Apns),
+    Fcm(fcm::Fcm),
+}
+
+/// The result of a request to a provider.
+pub(super) struct Sent {
+    pub pushed: Pushed,
+    /// The HTTP status, or 0 without a response.
+    pub status: u16,
+    /// The provider's name for its error, or why there was no response. It never quotes a token.
+    pub reason: String,
+    /// What to check, if no device can be notified.
+    advice: Option<&'static str>,
+    /// The service that has refused this device, and what to check if it refuses the others too.
+    device_advice: Option<(&'static str, &'static str)>,
+}
+
+impl Sent {
+    fn unreachable(reason: String) -> Self {
+        let advice = Some("check that the node can reach the provider over HTTPS");
+        Self {
+            pushed: Pushed::Failed(0),
+            status: 0,
+            reason,
+            advice,
+            device_advice: None,
+        }
+    }
+}
+
+/// The providers of this node.
+pub(crate) struct Native {
+    providers: Vec<Provider>,
+    apps: Vec<String>,
+    alerts: alert::Alerts,
+    metrics: Arc<Metrics>,
+}
+
+impl Provider {
+    /// Reads the credentials. It opens no socket.
+    pub(crate) fn load_all(
+        settings: &PushSettings,
+        verifier: Option<&Arc<Verifier>>,
+    ) -> Result<Vec<Self>> {
+        let (client, mut all) = (
+            || Client::new(POLICY, verifier.cloned(), TIMEOUT),
+            Vec::new(),
+        );
+        if let Some(path) = &settings.apns_key_file {
+            let url = base_url("push.apns_url", &settings.apns_url)?;
+            let apns = apns::Apns::load(path, settings, url, client().http2());
+            all.push(Self::Apns(apns.with_context(|| {
+                format!("push.apns_key_file: {}", path.display())
+            })?));
+        }
+        if let Some(path) = &settings.fcm_key_file {
+            let fcm = fcm::Fcm::load(
+                path,
+                &base_url("push.fcm_url", &settings.fcm_url)?,
+                client(),
+            );
+            all.push(Self::Fcm(fcm.with_context(|| {
+                format!("push.fcm_key_file: {}", path.display())
+            })?));
+        }
+        Ok(all)
+    }
+
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::Apns(_) => "APNs",
+            Self::Fcm(_) => "FCM",
+        }
+    }
+}
+
+impl Native {
+    pub(crate) fn new(
+        providers: Vec<Provider>,
+        settings: &PushSettings,
+        metrics: Arc<Metrics>,
+    ) -> Arc<Self> {
+        let apps = settings
+            .native_apps
+            .iter()
+            .filter(|it| !it.is_empty())
+            .cloned()
+            .collect();
+        Arc::new(Self {
+            providers,
+            apps,
+            alerts: alert::Alerts::new(settings.native_preview),
+            metrics,
+        })
+    }
+
+    /// The provider through which this node notifies a device, and the device's subscription.
+    pub(super) fn provider<'a>(
+        &self,
+        item: &Item,
+        target: &'a PushTarget,
+    ) -> Option<(&Provider, &'a NativePush)> {
+        let Some(To::Native(native)) = &target.subscription.to else {
+            return None;
+        };
+        let is_served =
+            !item.app.is_empty() && (self.apps.is_empty() || self.apps.contains(&item.app));
+        let mut providers = self.providers.iter().filter(|_| is_served);
+        Some((
+            providers.find(|it| it.name().eq_ignore_ascii_case(token_issuer(native)))?,
+            native,
+        ))
+    }
+
+    pub(super) async fn alert(&self, caller: &Caller, item: &Item) -> Alert {
+        self.alerts.of(caller, item).await
+    }
+
+    /// The display name of a notification's sender.
+    pub(super) async fn display_name(&self, caller: &Caller, item: &Item) -> Option<String> {
+        self.alerts.name(caller, &item.app, item.event.sender).await
+    }
+
+    /// On Android, the notification replaces the one that has the same `tag`.
+    pub(super) async fn send(
+        &self,
+        provider: &Provider,
+        to: &NativePush,
+        alert: &Alert,
+        tag: &str,
+    ) -> Sent {
+        let sent = match provider {
+            Provider::Apns(apns) => apns.send(&to.token, alert).await,
+            Provider::Fcm(fcm) => fcm.send(to, alert, tag).await,
+        };
+        if sent.advice.is_some() || matches!(sent.pushed, Pushed::Accepted) {
+            self.record(provider, &sent);
+        }
+        let (failures, now_ms) = (&self.metrics.push_failures, clock::mono_ms());
+        if let Some((service, advice)) = sent.device_advice {
+            failures.record(service, Some((sent.reason.clone(), advice)), now_ms);
+        } else if matches!(sent.pushed, Pushed::Accepted) {
+            failures.record(provider.name(), None, now_ms);
+        }
+        sent
+    }
+
+    /// Checks the credentials at the start, and again while they fail. A check notifies no device.
+    pub(crate) async fn check(self: Arc<Self>) {
+        let mut is_first = true;
+        loop {
+            for provider in &self.providers {
+                if is_first || self.metrics.push_problems.has(provider.name()) {
+                    let sent = match provider {
+                        Provider::Apns(apns) => apns.check().await,
+                        Provider::Fcm(fcm) => fcm.check().await,
+                    };
+                    // Throttling or a server error says nothing about the credentials.
+                    if sent.advice.is_some() || !matches!(sent.pushed, Pushed::Failed(_)) {
+                        self.record(provider, &sent);
+                    }
+                }
+            }
+            is_first = false;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn record(&self, provider: &Provider, sent: &Sent) {
+        let (problems, provider) = (&self.metrics.push_problems, provider.name());
+        if let Some(advice) = sent.advice.filter(|_| !problems.has(provider)) {
+            tracing::error!(
+                provider,
+                reason = sent.reason,
+                "native notifications fail: {advice}"
+            );
+        }
+        problems.set(
+            provider,
+            sent.advice.map(|advice| (sent.reason.clone(), advice)),
+        );
+    }
+}
+
+fn base_url(setting: &str, url: &str) -> Result<String> {
+    POLICY.url(url).map_err(|why| anyhow!("{setting}: {why}"))?;
+    Ok(url.trim_end_matches('/').to_owned())
+}
+
+/// A JSON Web Token, whose first two parts `sign` signs.
+fn jwt(header: &Value, claims: &Value, sign: impl FnOnce(&[u8]) -> Vec<u8>) -> String {
+    let signed = [header, claims]
+        .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
+    format!(
+        "{signed}.{}",
+        URL_SAFE_NO_PAD.encode(sign(signed.as_bytes()))
+    )
+}
+
+/// The name of an error in a provider's response. Anything else could quote a token, and is left out.
+fn error_name(value: &Value) -> Option<&str> {
+    value
+        .as_str()
+        .filter(|it| it.len() <= 40 && it.bytes().all(|it| it.is_ascii_alphabetic() || it == b'_'))
+}
