@@ -452,7 +452,8 @@ impl<F: Future> Future for Essential<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = &mut *self;
-        let (task, watchdog) = (&mut this.task, &this.watchdog);
+        let task = &mut this.task;
+        let watchdog = &this.watchdog;
         watchdog.present(this.role, &this.panic_context, || task.as_mut().poll(cx))
     }
 }

@@ -287,7 +287,8 @@ impl Overload {
         for user in &users {
             *apps.entry(user.app).or_default() += user.weight;
         }
-        let (mut total, mut others) = (apps.values().sum::<u64>(), here.saturating_sub(1));
+        let mut total = apps.values().sum::<u64>();
+        let mut others = here.saturating_sub(1);
         let local = total;
         for node in self.elsewhere.values() {
             total = total.saturating_add(node.weight);

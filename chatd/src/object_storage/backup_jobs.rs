@@ -43,10 +43,8 @@ pub(crate) async fn read(caller: &Caller) -> Result<Backups, Refusal> {
 /// The map of the running job, for the leader of shard 0. No doubling happens during a job, but the node may not have
 /// stored and adopted the last one yet.
 pub(super) fn map(caller: &Caller) -> ShardMap {
-    let (committed, adopted) = (
-        caller.shards.committed_topology().borrow().map(),
-        caller.shards.map(),
-    );
+    let committed = caller.shards.committed_topology().borrow().map();
+    let adopted = caller.shards.map();
     if committed.epoch > adopted.epoch {
         committed
     } else {

@@ -139,7 +139,8 @@ impl Destination {
 impl Source {
     /// The source, or `None` without `restore.url`.
     pub(crate) fn of(settings: &Settings) -> Result<Option<Self>> {
-        let (restore, of_backups) = (settings.restore.clone(), options(settings));
+        let restore = settings.restore.clone();
+        let of_backups = options(settings);
         let Some(url) = &restore.url else {
             return Ok(None);
         };

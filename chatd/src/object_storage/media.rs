@@ -85,7 +85,8 @@ impl Media {
         ownership: &Arc<Ownership>,
         metrics: &Arc<Metrics>,
     ) -> Result<Arc<Self>> {
-        let (own, store) = (&settings.media, Store::open(settings, is_cluster)?);
+        let own = &settings.media;
+        let store = Store::open(settings, is_cluster)?;
         if store.is_none() && own.enabled {
             tracing::info!("media is off, because a cluster needs media.url to store files");
         }

@@ -95,7 +95,8 @@ pub(crate) struct Ownership {
 impl Ownership {
     /// Builds the state from the settings and the data directory, without sending any request.
     pub(crate) fn open(settings: &Settings) -> Result<Self> {
-        let (folder, lease_s) = (PrivateDir::open(&settings.data)?, settings.backup.lease_s);
+        let folder = PrivateDir::open(&settings.data)?;
+        let lease_s = settings.backup.lease_s;
         let uncommitted = folder
             .read(FILE, FILE_BYTES)?
             .map(|it| Provenance::decode(&*it))
@@ -146,7 +147,8 @@ impl Ownership {
             // If the file stays, the next start proposes it again, without effect.
             drop(fs::remove_file(self.folder.path().join(FILE)));
         }
-        let (uncommitted, jobs) = (self.uncommitted(), backup_jobs::read(caller).await?);
+        let uncommitted = self.uncommitted();
+        let jobs = backup_jobs::read(caller).await?;
         let has_backups = jobs.oldest_backup_ms != 0
             && (jobs.last_success.is_some() || !jobs.ancestors.is_empty());
         let standing = Arc::new(Standing {

@@ -177,7 +177,8 @@ impl Links {
 
     /// Spawns a dialling task for each member, now and whenever one joins.
     async fn dial_members(self: Arc<Self>, watchdog: Arc<Watchdog>) {
-        let (mut topology, mut dialled) = (self.membership.watch_topology(), BTreeSet::new());
+        let mut topology = self.membership.watch_topology();
+        let mut dialled = BTreeSet::new();
         loop {
             // The peers follow a topology before it is published, so the configuration may still lack a member.
             let others = self.peers.others();
@@ -264,7 +265,8 @@ impl Links {
         let inbound_slot = self.inbound_slot(node);
         // The previous connection must be cleaned up first. Otherwise detaching its sessions would
         // also detach those that continue on this connection.
-        let (mut newest, mut this) = (inbound_slot.newest.subscribe(), 0);
+        let mut newest = inbound_slot.newest.subscribe();
+        let mut this = 0;
         inbound_slot.newest.send_modify(|newest| {
             *newest += 1;
             this = *newest;
@@ -297,7 +299,8 @@ impl Links {
         stream: &mut server::TlsStream<TcpStream>,
         inbound: &mut InboundStream,
     ) -> Result<()> {
-        let (mut incoming, mut arrived) = (Incoming::default(), BytesMut::new());
+        let mut incoming = Incoming::default();
+        let mut arrived = BytesMut::new();
         let mut failure_detector = FailureDetector::new();
         loop {
             while let Some(message) = incoming.decode(&mut arrived)? {

@@ -117,7 +117,8 @@ impl PeerListener {
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let (mut known, mut strangers) = (Places::default(), Places::default());
+        let mut known = Places::default();
+        let mut strangers = Places::default();
         loop {
             let Ok((stream, address)) = listener.accept().await else {
                 tokio::time::sleep(PAUSE).await;
@@ -241,7 +242,8 @@ impl PeerListener {
             .warns_at_ms
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let (at_ms, now_ms) = (all.entry(reason).or_default(), clock::mono_ms());
+        let at_ms = all.entry(reason).or_default();
+        let now_ms = clock::mono_ms();
         if now_ms >= *at_ms {
             *at_ms = now_ms + WARNS_EVERY_MS;
             let node = format!("{:016x}", handshake.from.0);

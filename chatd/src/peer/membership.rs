@@ -160,7 +160,8 @@ impl Membership {
     /// A sentence with both addresses, if this node advertises another one than the topology has.
     #[must_use]
     pub fn address_change(&self) -> Option<String> {
-        let (known, own) = (self.member(self.node())?, &self.own.address);
+        let known = self.member(self.node())?;
+        let own = &self.own.address;
         // A wildcard is the default without `peer.advertise`, and pinned certificates fix the address.
         let is_wildcard = own
             .parse()
@@ -217,7 +218,8 @@ impl Membership {
 
     /// Waits until this node learns that it was removed from its cluster.
     pub async fn removed(&self) {
-        let (mut topology, own) = (self.watch_topology(), self.node());
+        let mut topology = self.watch_topology();
+        let own = self.node();
         let removed = topology.wait_for(|it| it.is_removed(own.0)).await;
         drop(removed.expect("this node has the sender"));
     }

@@ -180,7 +180,9 @@ impl Caller {
         mut build: impl FnMut(usize, Origin) -> ToShard,
     ) -> Vec<Option<ToSession>> {
         let registration = self.sessions.open_call();
-        let (mailbox, mut answers, mut missing) = (registration.mailbox(), vec![None; count], 0);
+        let mailbox = registration.mailbox();
+        let mut answers = vec![None; count];
+        let mut missing = 0;
         let mut bills = Vec::new();
         for (at, req) in (0..count).zip(1..) {
             let session = mailbox.session();

@@ -1,6 +1,5 @@
 //! Reads the list of erasures from shard 0.
 
-
 use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::erasure::{Found, Query};
@@ -38,7 +37,8 @@ impl Listed {
 pub(crate) async fn list(caller: &Caller, from: u64) -> Result<Vec<Listed>, Refusal> {
     let mut all: Vec<Listed> = Vec::new();
     loop {
-        let (first, limit) = (all.last().map_or(from, |last| last.id + 1), u32::MAX);
+        let first = all.last().map_or(from, |last| last.id + 1);
+        let limit = u32::MAX;
         let read = Call::Read(service::Query::Erasure(Query::Erasures { first, limit }));
         let page = found(caller, SYSTEM, read).await?.erasures;
         if page.is_empty() {

@@ -186,7 +186,8 @@ impl Sessions {
     /// session is listed only if `weighs` is true for its user.
     pub fn take_spending(&self, weighs: impl Fn(UserId) -> bool) -> Spending {
         let mut sessions = std::mem::take(&mut *lock(&self.ended));
-        let (mut idle, now) = (0, Instant::now());
+        let mut idle = 0;
+        let now = Instant::now();
         for stripe in &self.stripes {
             for spent in lock(stripe).values().filter_map(|it| it.take_spent(now)) {
                 if spent.units > 0 || spent.held_bytes > 0 || weighs(spent.user) {

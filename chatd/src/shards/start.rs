@@ -113,7 +113,8 @@ impl Parts {
         let trace = open_trace(trace_log_writes.as_deref())?;
         let channels = node.workers.iter().map(|_| bounded(node.queues.worker));
         let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
-        let (bounds, log_began_at) = (node.queues, node.log.stats().next_lsn.saturating_sub(2));
+        let bounds = node.queues;
+        let log_began_at = node.log.stats().next_lsn.saturating_sub(2);
         let shared = Arc::new(Shared {
             memory: Arc::clone(&host.memory),
             snapshots: node.snapshots,
@@ -337,7 +338,8 @@ impl Shards {
             transfers.run();
         })?;
         let merge_thread = shared.spawn(Role::Merge, Arc::default(), move || merger.run())?;
-        let (pool_log, pool_shared) = (log.clone(), Arc::clone(&shared));
+        let pool_log = log.clone();
+        let pool_shared = Arc::clone(&shared);
         let prepare = move || commit::prepare_files(&pool_queue, &pool_log, &pool_shared);
         let pool_thread = shared.spawn(Role::Pool, Arc::default(), prepare)?;
         let reader_threads =

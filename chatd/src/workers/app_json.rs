@@ -102,7 +102,8 @@ impl From<frame::Member> for Member {
             frame::Role::Admin => Some(Role::Admin),
             frame::Role::Owner => Some(Role::Owner),
         };
-        let (id, name) = (Id(member.user), member.name);
+        let id = Id(member.user);
+        let name = member.name;
         Self { id, name, role }
     }
 }

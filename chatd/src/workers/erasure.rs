@@ -90,7 +90,9 @@ impl Cluster for Eraser {
             Body::GroupRemove(remove) => remove.op_id = op_id,
             _ => return Err(unexpected()),
         }
-        let (map, limits, salt) = (self.caller.shards.map(), Limits::default(), rand::random());
+        let map = self.caller.shards.map();
+        let limits = Limits::default();
+        let salt = rand::random();
         let actor = Actor::new(
             app,
             SERVER_NAME,
@@ -193,7 +195,8 @@ impl Eraser {
 
     async fn advance_round(&self) -> Result<(), Refusal> {
         let ledger = erasure::procedure::ask(self, Query::Open).await?.ledger;
-        let (now_ms, deadline_ms) = (clock::now().unix_ms, self.deadline_ms());
+        let now_ms = clock::now().unix_ms;
+        let deadline_ms = self.deadline_ms();
         let linked = self.caller.shards.peers().linked();
         let is_node_down = self
             .caller

@@ -176,7 +176,8 @@ impl Dispatcher {
     /// Claims some tokens that were stored before finalization. Returns true if none is left.
     async fn claim_tokens(&self, shard: ShardId) -> Result<bool, Refusal> {
         self.caller.check_feature(Feature::Privacy)?;
-        let (caller, next) = (self.caller.pinned(), Call::Read(Query::UnclaimedTokens));
+        let caller = self.caller.pinned();
+        let next = Call::Read(Query::UnclaimedTokens);
         let Reply::UnclaimedTokens(Some(page)) = caller.call(shard, next).await? else {
             return Ok(true);
         };

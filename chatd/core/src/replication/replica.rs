@@ -351,8 +351,10 @@ impl<S: ShardStore> Replica<S> {
         if message.commits_past_log(self.term(), last) {
             return Err(LostLog { last });
         }
-        let (from, kind) = (message.from(), message.kind());
-        let (known, term) = (message.commit(), self.term());
+        let from = message.from();
+        let kind = message.kind();
+        let known = message.commit();
+        let term = self.term();
         self.hear(from, message.aside);
         // Raft refuses messages that come too late, so its error is ignored.
         drop(self.raft.step(message.into_raft()));

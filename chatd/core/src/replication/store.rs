@@ -89,7 +89,8 @@ pub trait ReadRows {
     /// # Errors
     /// [`Unreadable`] if one may exist but cannot be verified.
     fn get_many(&self, keys: &[Key], body_bytes: usize) -> Result<Vec<Option<Row>>, Unreadable> {
-        let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        let mut rows = Vec::with_capacity(keys.len());
+        let mut bytes = 0;
         for key in keys {
             let row = self.get(key)?;
             let body = row.as_ref().and_then(|row| row.body.as_ref());

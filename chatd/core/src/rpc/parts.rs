@@ -280,7 +280,8 @@ codec_protobuf!(
 
 /// Sorts the items that have a rank among themselves. The others keep their places.
 pub(crate) fn permute<T: Default>(items: &mut [T], rank: impl Fn(&T) -> Option<usize>) {
-    let (mut places, mut ranked) = (Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut ranked = Vec::new();
     for (place, item) in items.iter_mut().enumerate() {
         if let Some(rank) = rank(item) {
             places.push(place);

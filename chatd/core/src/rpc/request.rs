@@ -93,7 +93,8 @@ impl ToShard {
         group: GroupId,
         read: GroupRead,
     ) -> Self {
-        let (user, app) = (identity.user, identity.app.clone());
+        let user = identity.user;
+        let app = identity.app.clone();
         Self {
             shard: map.shard_of(group.key()),
             epoch: map.epoch,

@@ -72,7 +72,8 @@ impl Audio {
     pub fn split(self, addressed: SessionId) -> impl Iterator<Item = (SessionId, Self)> {
         let Self { packet, others } = self;
         [addressed].into_iter().chain(others).map(move |session| {
-            let (packet, others) = (Arc::clone(&packet), Vec::new());
+            let packet = Arc::clone(&packet);
+            let others = Vec::new();
             (session, Self { packet, others })
         })
     }

@@ -177,10 +177,8 @@ impl Recovery {
         if !is_new || !is_recovered(topology) || topology.split_stage() != Stage::Splitting {
             return None;
         }
-        let (end, reported) = (
-            LogEnd::read(id, store).ok()?,
-            &topology.shard(shard)?.reported,
-        );
+        let end = LogEnd::read(id, store).ok()?;
+        let reported = &topology.shard(shard)?.reported;
         let lacks_entry = reported.revision == end.placement.revision + 1
             && reported.members().map(|it| it.replica).eq([id.0]);
         lacks_entry.then(|| entry(topology, shard, &end, now))

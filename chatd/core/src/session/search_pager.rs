@@ -123,7 +123,9 @@ impl Pager {
 
     /// The indexes of the sorted spans that can have a result for this page.
     fn find_due(&self) -> Vec<usize> {
-        let (mut due, mut waiting, mut is_blocked) = (Vec::new(), 0, false);
+        let mut due = Vec::new();
+        let mut waiting = 0;
+        let mut is_blocked = false;
         for (at, span) in self
             .open
             .iter()
@@ -172,10 +174,8 @@ impl Pager {
 
     /// The request of the round that was planned last.
     pub(crate) fn request(&self, map: &ShardMap, identity: &Identity, origin: Origin) -> ToShard {
-        let (round, user) = (
-            self.round.clone().expect("a round is planned"),
-            identity.user,
-        );
+        let round = self.round.clone().expect("a round is planned");
+        let user = identity.user;
         let source = round.spans.first().map_or(Source::Inbox, |it| it.0.source);
         ToShard {
             shard: map.shard_of(source.owner(user)),

@@ -63,7 +63,8 @@ pub(crate) fn next(
     after: MsgId,
     changes: &mut Changes,
 ) -> Stepped<MsgId> {
-    let (here, rules) = (shard.context.shard, shard.context.rules);
+    let here = shard.context.shard;
+    let rules = shard.context.rules;
     let mut last: Last = shard.load(&keys::last())?.unwrap_or_default();
     let clock_ms = shard.context.ts_ms.saturating_sub(MSG_ID_EPOCH_MS);
     let (ms, counter) = if rules.after_is_capped_at_one_day() {
@@ -130,7 +131,8 @@ fn place(
     conversation: Conversation,
     after: MsgId,
 ) -> Stepped<Stamp> {
-    let (here, highest) = (shard.context.shard, MsgId(last.msg_id));
+    let here = shard.context.shard;
+    let highest = MsgId(last.msg_id);
     let lowest = |wanted| unused::lowest(last, here, wanted);
     let mut place = (clock_ms, 0).max(above(here, highest));
     let steps_back = highest.ms() > clock_ms + AFTER_AHEAD_MS;

@@ -230,7 +230,8 @@ pub fn anonymous_bytes() -> io::Result<u64> {
             .and_then(Result::ok)
             .ok_or(io::ErrorKind::InvalidData)
     };
-    let (resident, of_files) = (next()?, next()?);
+    let resident = next()?;
+    let of_files = next()?;
     Ok(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
 }
 

@@ -52,7 +52,9 @@ fn causes(
             group.replicas.len()
         )];
     }
-    let (mut voters, mut missing, mut causes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut voters = Vec::new();
+    let mut missing = Vec::new();
+    let mut causes = Vec::new();
     for replica in group.replicas.iter().filter(|replica| replica.node != own) {
         let node = name(&replica.node);
         let summary = peer_statuses

@@ -12,9 +12,11 @@ use crate::shards::Shards;
 
 /// Runs until the node exits. `per_second` is `edge.rebalance_per_second`.
 pub(crate) async fn run(admin: Arc<Admin>, shards: Shards, per_second: u32) {
-    let (peers, sessions) = (shards.peers(), &admin.parts.sessions);
+    let peers = shards.peers();
+    let sessions = &admin.parts.sessions;
     let mut balancer = Balancer::new(per_second);
-    let (mut accepting_since, mut was_redirecting) = (None, false);
+    let mut accepting_since = None;
+    let mut was_redirecting = false;
     while peers.has_others() {
         tokio::time::sleep(Duration::from_millis(INTERVAL_MS)).await;
         // A node attracts clients once it has caught up. A later election must not look like a return.
@@ -29,7 +31,8 @@ pub(crate) async fn run(admin: Arc<Admin>, shards: Shards, per_second: u32) {
         if let Some(own) = own {
             peers.broadcast(&ToNode::Sessions(own));
         }
-        let (count, reports) = (own.map(|it| it.sessions), peers.take_session_counts());
+        let count = own.map(|it| it.sessions);
+        let reports = peers.take_session_counts();
         let destinations = balancer.step(clock::mono_ms(), count, &reports);
         let redirected = sessions.redirect(&destinations);
         admin.parts.metrics.clients_redirected.inc_by(redirected);

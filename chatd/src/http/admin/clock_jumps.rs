@@ -19,7 +19,9 @@ const MIN_JUMP_MS: u64 = 4_000;
 
 /// Logs each jump, and logs once when message ids are found ahead of the clock. It never returns.
 pub(crate) async fn watch(admin: Arc<Admin>) {
-    let (mut before, mut checks_left, mut was_ahead) = (clock::system(), 0, false);
+    let mut before = clock::system();
+    let mut checks_left = 0;
+    let mut was_ahead = false;
     loop {
         if checks_left == 0
             && let Some(status) = admin.status().await
@@ -58,9 +60,7 @@ pub(crate) async fn watch(admin: Arc<Admin>) {
 
 fn jump_between(before: Now, now: Now) -> Option<ClockJump> {
     let expected_ms = before.unix_ms + (now.mono_ms - before.mono_ms);
-    let (by_ms, unix_ms) = (
-        now.unix_ms.wrapping_sub(expected_ms).cast_signed(),
-        now.unix_ms,
-    );
+    let by_ms = now.unix_ms.wrapping_sub(expected_ms).cast_signed();
+    let unix_ms = now.unix_ms;
     (by_ms.unsigned_abs() >= MIN_JUMP_MS).then_some(ClockJump { by_ms, unix_ms })
 }

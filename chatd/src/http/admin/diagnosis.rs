@@ -38,7 +38,8 @@ pub(super) async fn diagnose(
         // A fenced node has no links, so it can say nothing about the others.
         return vec![fenced(&own.node, &own.address)];
     }
-    let (members, topology) = (membership.members(), membership.topology());
+    let members = membership.members();
+    let topology = membership.topology();
     let members: Vec<_> = members.into_iter().map(|(_, member)| member).collect();
     let silent = members.iter().filter_map(|member| {
         let trouble = statuses.get(&member.node)?.as_ref().err()?;

@@ -24,7 +24,8 @@ const WARNING_LIFETIME_DIVISOR: i64 = 5;
 /// The state of each certificate chain in use.
 pub(super) fn reports(admin: &Admin) -> Vec<CertificateReport> {
     let sources = &admin.parts.gauges;
-    let (client, own) = (&sources.client_certificate, &sources.admin_certificate);
+    let client = &sources.client_certificate;
+    let own = &sources.admin_certificate;
     let peer = admin.membership().map(|it| it.certificates().chain());
     let now_s = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
     [
@@ -44,7 +45,8 @@ pub(crate) async fn log_problems(admin: Arc<Admin>) {
     loop {
         ticks.tick().await;
         for report in reports(&admin) {
-            let (setting, detail) = (report.setting, report.detail);
+            let setting = report.setting;
+            let detail = report.detail;
             let is_repeat =
                 |(last, at): &(String, Instant)| *last == detail && at.elapsed() < LOG_INTERVAL;
             if logged.get(&setting).is_some_and(is_repeat) {
@@ -92,7 +94,8 @@ fn report(setting: &str, chain: &[CertificateDer<'_>], now_s: i64) -> Option<Cer
 
 fn describe(certificate: &X509Certificate<'_>, now_s: i64) -> (CertificateState, String) {
     let validity = certificate.validity();
-    let (start, end) = (validity.not_before, validity.not_after);
+    let start = validity.not_before;
+    let end = validity.not_after;
     let left_s = end.timestamp() - now_s;
     let lifetime_s = end.timestamp() - start.timestamp();
     let (state, verb, date) = if left_s < 0 {

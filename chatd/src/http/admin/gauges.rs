@@ -60,7 +60,8 @@ impl Sources {
 /// Keeps the disk gauges current, because peers read them before they plan moves to this node.
 pub(crate) async fn watch_disk(data: PathBuf, metrics: Arc<Metrics>) {
     loop {
-        let (data, metrics) = (data.clone(), Arc::clone(&metrics));
+        let data = data.clone();
+        let metrics = Arc::clone(&metrics);
         drop(tokio::task::spawn_blocking(move || measure_disk(&data, &metrics)).await);
         tokio::time::sleep(DISK_INTERVAL).await;
     }

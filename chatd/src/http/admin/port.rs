@@ -82,11 +82,9 @@ pub(crate) async fn serve(
             number,
             open: Arc::clone(&open),
         };
-        let (port, own, metrics) = (
-            Arc::clone(&port),
-            Arc::clone(&activity),
-            Arc::clone(&metrics),
-        );
+        let port = Arc::clone(&port);
+        let own = Arc::clone(&activity);
+        let metrics = Arc::clone(&metrics);
         // The lock keeps the task from removing its entry before that is added.
         let mut entered = lock(&open);
         let task = tokio::spawn(async move {

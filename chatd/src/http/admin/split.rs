@@ -17,7 +17,8 @@ use super::overview::groups;
 use crate::peer::{Footprints, PeerStatuses};
 
 pub(super) fn view(topology: &Topology) -> SplitStatus {
-    let (split, mut status) = (topology.split_progress(), SplitStatus::default());
+    let split = topology.split_progress();
+    let mut status = SplitStatus::default();
     status.stage = match split.stage() {
         Stage::Ended if split.reason.is_empty() => SplitStage::Idle,
         Stage::Ended => SplitStage::GaveUp,
@@ -226,10 +227,8 @@ pub(super) fn finding(topology: &Topology) -> Option<Finding> {
 }
 
 fn too_few_shards(topology: &Topology) -> Option<Finding> {
-    let (shards, nodes) = (
-        topology.map().count(),
-        topology.members.iter().filter(|it| !it.leaving).count(),
-    );
+    let shards = topology.map().count();
+    let nodes = topology.members.iter().filter(|it| !it.leaving).count();
     let advised = advised_shards(shards.into(), nodes)?;
     let noun = if shards == 1 { "shard" } else { "shards" };
     let found =

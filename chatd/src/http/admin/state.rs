@@ -236,10 +236,8 @@ impl Admin {
         if let Ok(shards) = self.shards()
             && status.shards.iter().all(|replica| replica.learner)
         {
-            let (led, all) = (
-                shards.peers().reachable_leaders(),
-                shards.map().len_with_system(),
-            );
+            let led = shards.peers().reachable_leaders();
+            let all = shards.map().len_with_system();
             if 2 * led <= all {
                 problems.push(format!(
                     "this node reaches the leaders of {led} of {all} shards"

@@ -114,7 +114,9 @@ pub(super) async fn count_unread(
     Access(context): Access<MESSAGES_READ>,
 ) -> Result<Json<Unread>, Error> {
     let user = context.user("user", context.name("user")?)?;
-    let (mut unread, mut cursor, mut counted) = (Unread::default(), Bytes::new(), 0);
+    let mut unread = Unread::default();
+    let mut cursor = Bytes::new();
+    let mut counted = 0;
     while !unread.complete && counted < MAX_COUNTED {
         let page = read(&context, user, cursor, PAGE).await?;
         for conversation in &page.conversations {
@@ -134,7 +136,8 @@ pub(super) async fn read_one(
     feature: Feature,
     read: ConversationRead,
 ) -> Result<Body, Error> {
-    let (caller, map) = (&context.api.caller, context.api.caller.shards.map());
+    let caller = &context.api.caller;
+    let map = context.api.caller.shards.map();
     caller.check_feature(feature)?;
     let actor = context.actor(context.name("user")?, &map);
     let conversation = ConversationId(context.id("conversation")?);
@@ -149,10 +152,8 @@ pub(super) async fn read_one(
     let Part::AskInbox(outline) = part else {
         return Err(unexpected().into());
     };
-    let (user, read) = (
-        context.user("user", context.name("user")?)?,
-        Read::Outline(outline),
-    );
+    let user = context.user("user", context.name("user")?)?;
+    let read = Read::Outline(outline);
     Ok(caller
         .frame(|origin| Ok(ToShard::read_inbox(&map, origin, user, read.clone())))
         .await?)
@@ -175,7 +176,8 @@ async fn read_once(
     cursor: &Bytes,
     limit: u32,
 ) -> Result<frame::ConversationsPage, Refusal> {
-    let (caller, map) = (&context.api.caller, context.api.caller.shards.map());
+    let caller = &context.api.caller;
+    let map = context.api.caller.shards.map();
     let answer = caller.request(|origin| {
         let read = Read::Conversations {
             cursor: cursor.clone(),
@@ -197,7 +199,8 @@ async fn read_once(
     let epoch = map.epoch;
     let homes = channels.by_home(&map).into_iter().map(|(shard, read)| {
         caller.request(move |origin| {
-            let (app, read) = (context.app.clone(), read.clone());
+            let app = context.app.clone();
+            let read = read.clone();
             Ok(ToShard {
                 shard,
                 epoch,

@@ -107,7 +107,8 @@ async fn page<T, F: Future<Output = Result<Body, Refusal>>>(
     read: impl Fn(u64) -> F,
     items_of: impl Fn(Body, u64) -> Result<Vec<T>, Error>,
 ) -> Result<Json<Page<T>>, Error> {
-    let (caller, app) = (&context.api.caller, Subscription::hash_of(&context.app));
+    let caller = &context.api.caller;
+    let app = Subscription::hash_of(&context.app);
     caller.check_feature(Feature::Directory)?;
     let (limit, below) = context.page(|text| {
         let (created_ms, id) = text.split_once('-')?;

@@ -77,7 +77,8 @@ pub(super) async fn erase_user(
             "{SERVER_NAME} is the author of the server's own changes and cannot be erased: name a user"
         )));
     }
-    let (eraser, requested_ms) = (&context.api.eraser, clock::now().unix_ms);
+    let eraser = &context.api.eraser;
+    let requested_ms = clock::now().unix_ms;
     let new = Erasure {
         app: context.app.clone(),
         user: context.user("user", context.name("user")?)?.0,
@@ -108,7 +109,8 @@ pub(super) async fn list_erasures(
 ) -> Result<Json<Page<Receipt>>, Error> {
     let (limit, after) = context.page(|text| Id::parse(text)?.0.checked_add(1))?;
     // All apps share one list. Neither the cursor nor the length of a page may show the others' entries.
-    let (mut next, mut items) = (Some(after.unwrap_or(0)), Vec::new());
+    let mut next = Some(after.unwrap_or(0));
+    let mut items = Vec::new();
     while let Some(first) = next.filter(|_| items.len() <= limit as usize) {
         let query = Query::Erasures { first, limit: PAGE };
         let found = context.api.eraser.ask(query).await?;

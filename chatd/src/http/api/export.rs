@@ -111,7 +111,8 @@ pub(super) async fn export_user(
         user,
         lines: String::new(),
     };
-    let (is_first, mut unknown) = (given.is_none(), None);
+    let is_first = given.is_none();
+    let mut unknown = None;
     match profile {
         Ok(profile) if is_first => page.line("profile", user_of(profile)?),
         Ok(_) => {}
@@ -159,7 +160,8 @@ impl Export<'_> {
 
     /// Writes the items after a cursor, and returns the next cursor unless the export has ended.
     async fn step(&mut self, from: Cursor) -> Result<Option<Cursor>, Error> {
-        let (eraser, user) = (&self.context.api.eraser, self.user);
+        let eraser = &self.context.api.eraser;
+        let user = self.user;
         Ok(Some(match from {
             Cursor::Files(after) => self.files(after).await?,
             Cursor::AccountData(after) => self.account_data(after).await?,
@@ -169,7 +171,8 @@ impl Export<'_> {
                 let Some(group) = found.groups.first() else {
                     return Ok(Some(Cursor::Inbox(0)));
                 };
-                let (id, name) = (Id(group.group), &group.name);
+                let id = Id(group.group);
+                let name = &group.name;
                 let mut fields = json!({"id": id, "name": name, "member": group.is_member});
                 if let Some(url) = self.avatar_url(group).await? {
                     fields["avatar_url"] = url.into();
@@ -244,7 +247,8 @@ impl Export<'_> {
         {
             return Err(unknown_cursor());
         }
-        let (app, user) = (Subscription::hash_of(&context.app), self.user);
+        let app = Subscription::hash_of(&context.app);
+        let user = self.user;
         let query = Query::Imported {
             shard,
             app,
@@ -286,13 +290,15 @@ impl Export<'_> {
     }
 
     async fn devices(&mut self) -> Result<Cursor, Error> {
-        let (app, current) = (self.context.app.clone(), DeviceId(0));
+        let app = self.context.app.clone();
+        let current = DeviceId(0);
         let read = Read::Account(AccountRead::Devices { app, current });
         let Body::DevicesPage(page) = read_inbox(self.context, read).await? else {
             return Err(unexpected().into());
         };
         for device in page.devices {
-            let (id, seen_ms) = (Id(device.device), device.last_seen_ms);
+            let id = Id(device.device);
+            let seen_ms = device.last_seen_ms;
             let fields = json!({"id": id, "name": device.name, "last_seen_ms": seen_ms});
             self.line("device", fields);
         }

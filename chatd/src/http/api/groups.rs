@@ -163,7 +163,8 @@ pub(super) async fn rename_group(
         avatar_url,
         delete_earlier_names,
     } = input::json(&body)?;
-    let (op_id, group) = (id_bytes(context.operation_id()?), context.id("group")?);
+    let op_id = id_bytes(context.operation_id()?);
+    let group = context.id("group")?;
     let frame = match (name, &custom) {
         (Some(name), _) => Body::GroupUpdate(frame::GroupUpdate {
             op_id,
@@ -209,7 +210,8 @@ pub(super) async fn delete_group(
 ) -> Result<StatusCode, Error> {
     /// The members that one step removes.
     const STEP: u32 = 1_000;
-    let (caller, group) = (&context.api.caller, context.id("group")?);
+    let caller = &context.api.caller;
+    let group = context.id("group")?;
     caller.check_feature(Feature::Moderation)?;
     let map = caller.shards.map();
     let actor = context.actor(SERVER_NAME, &map);
@@ -258,7 +260,8 @@ pub(super) async fn add_members(
 ) -> Result<Json<Group>, Error> {
     let NewMembers { members } = input::json(&body)?;
     input::check_batch("members", members.len())?;
-    let (op_id, group) = (id_bytes(context.operation_id()?), context.id("group")?);
+    let op_id = id_bytes(context.operation_id()?);
+    let group = context.id("group")?;
     change(
         &context,
         SERVER_NAME,
@@ -320,7 +323,8 @@ async fn change_with(
     frame: Body,
     data: GroupData,
 ) -> Result<Json<Group>, Error> {
-    let (api, salt) = (&context.api, rand::random());
+    let api = &context.api;
+    let salt = rand::random();
     if data != GroupData::default() {
         api.caller.check_feature(Feature::Directory)?;
     }

@@ -475,12 +475,12 @@ pub(super) async fn import_reads(
 ) -> Result<StatusCode, Error> {
     let ImportedReads { reads } = input::json(&body)?;
     input::check_batch("reads", reads.len())?;
-    let (importer, caller, mut pending) = (importer(&context)?, &context.api.caller, Vec::new());
+    let importer = importer(&context)?;
+    let caller = &context.api.caller;
+    let mut pending = Vec::new();
     for read in &reads {
-        let (user, seen) = (
-            context.user("user", &read.user)?,
-            importer.mark(read.up_to_ms)?,
-        );
+        let user = context.user("user", &read.user)?;
+        let seen = importer.mark(read.up_to_ms)?;
         let mark = ImportMark {
             user: user.0,
             conversation: read.conversation.resolve(&context)?.0.0,
@@ -551,7 +551,8 @@ fn check(
 
 /// Stores messages in their order, and repeats those that can still succeed.
 async fn store(context: &Context, messages: &[&Checked]) -> Vec<Result<frame::Sent, Refusal>> {
-    let (caller, deadline) = (&context.api.caller, Instant::now() + PATIENCE);
+    let caller = &context.api.caller;
+    let deadline = Instant::now() + PATIENCE;
     let late = Refusal::new(
         Code::Unavailable,
         "the message was not stored in time: send it again, before any later one",
@@ -563,7 +564,8 @@ async fn store(context: &Context, messages: &[&Checked]) -> Vec<Result<frame::Se
         if open.is_empty() {
             break;
         }
-        let (map, mut previous) = (caller.map(), BTreeMap::new());
+        let map = caller.map();
+        let mut previous = BTreeMap::new();
         let answers = caller.pipeline(open.len(), |at, origin| {
             let message = messages[open[at]];
             let previous_id = previous.insert(message.command.to, message.command.msg_id);

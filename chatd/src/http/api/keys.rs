@@ -106,7 +106,8 @@ impl Keys {
             return Err(unexpected());
         };
         self.is_shard_down.store(false, Relaxed);
-        let (key, mut all) = (found.pop().map(Arc::new), self.known());
+        let key = found.pop().map(Arc::new);
+        let mut all = self.known();
         match all.get_mut(&id) {
             Some(known) if key.is_some() => known.read_at = known.read_at.max(read_at),
             Some(known) if known.key.is_some() => {

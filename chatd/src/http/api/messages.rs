@@ -115,7 +115,8 @@ pub(super) async fn send_message(
     Access(context): Access<MESSAGES_WRITE>,
     body: Bytes,
 ) -> Result<Json<Sent>, Error> {
-    let (message, id) = (input::json(&body)?, context.operation_id()?);
+    let message = input::json(&body)?;
+    let id = context.operation_id()?;
     let sent = send(&context, message, id, MsgId(0)).await?;
     wait_for_clock(sent.ts_ms, 1).await;
     Ok(Json(sent))
@@ -130,7 +131,8 @@ pub(super) async fn send_messages(
 ) -> Result<Json<MessageResults>, Error> {
     let MessageBatch { messages } = input::json(&body)?;
     input::check_batch("messages", messages.len())?;
-    let (batch, count) = (context.operation_id()?, messages.len() as u64);
+    let batch = context.operation_id()?;
+    let count = messages.len() as u64;
     let mut conversations: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (at, message) in (0..).zip(messages) {
         let from = &message.from;
@@ -170,7 +172,8 @@ pub(super) async fn list_messages(
 ) -> Result<Json<Page<Event>>, Error> {
     let user = context.user("user", context.name("user")?)?;
     let conversation = ConversationId(context.id("conversation")?);
-    let ((limit, before), caller) = (context.message_page()?, &context.api.caller);
+    let (limit, before) = context.message_page()?;
+    let caller = &context.api.caller;
     let map = caller.shards.map();
     let answer = caller.request(|origin| {
         let from = HistoryFrom::Before(before);
@@ -313,7 +316,9 @@ async fn in_order(
     batch: ClientId,
     messages: Vec<(u32, NewMessage)>,
 ) -> Vec<(u32, Result<Sent, Error>)> {
-    let (mut results, mut is_held, mut after) = (Vec::new(), false, MsgId(0));
+    let mut results = Vec::new();
+    let mut is_held = false;
+    let mut after = MsgId(0);
     for (at, message) in messages {
         // A later message must not overtake one that a repetition of the batch can still send.
         let result = if is_held {
@@ -374,7 +379,8 @@ async fn send(
         ..frame::Send::default()
     };
     let api = &context.api;
-    let (map, salt) = (api.caller.shards.map(), rand::random());
+    let map = api.caller.shards.map();
+    let salt = rand::random();
     let actor = context.actor(&message.from, &map);
     let answer = api
         .caller

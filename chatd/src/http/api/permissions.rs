@@ -149,7 +149,8 @@ pub(super) async fn set_group_permissions(
 }
 
 fn app_and_home(context: &Context) -> Result<(u64, InboxKey), Error> {
-    let (caller, app) = (&context.api.caller, Subscription::hash_of(&context.app));
+    let caller = &context.api.caller;
+    let app = Subscription::hash_of(&context.app);
     caller.check_feature(Feature::Permissions)?;
     Ok((app, home_of(app)))
 }

@@ -52,7 +52,9 @@ pub(super) async fn delete_reaction(
             _ => Ok(StatusCode::NO_CONTENT),
         };
     };
-    let (home, msg_id, mut after) = (group.key(), MsgId(react.msg_id), UserId(0));
+    let home = group.key();
+    let msg_id = MsgId(react.msg_id);
+    let mut after = UserId(0);
     loop {
         let query = Query::Reactions {
             group,

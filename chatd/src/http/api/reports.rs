@@ -111,7 +111,8 @@ async fn read_page(context: &Context) -> Result<Json<Page<Report>>, Error> {
     let (limit, from) = context.page(parse)?;
     let mut pages =
         context.at_every_shard(|shard| read(context, shard, from.unwrap_or_default(), limit + 1));
-    let (mut all, mut known) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut known = None;
     while let Some(page) = pages.try_next().await? {
         // Nothing is known of a shard beyond the last report of a page that is not its last.
         let end = page.items.last().filter(|_| page.more);
@@ -173,7 +174,8 @@ pub(super) async fn get_report(
 pub(super) async fn resolve_report(
     Access(context): Access<MESSAGES_WRITE>,
 ) -> Result<StatusCode, Error> {
-    let (id, app) = (named(&context)?, Subscription::hash_of(&context.app));
+    let id = named(&context)?;
+    let app = Subscription::hash_of(&context.app);
     context.api.caller.check_feature(Feature::Moderation)?;
     context
         .api
@@ -231,7 +233,8 @@ async fn read(
     from: ReportId,
     limit: u32,
 ) -> Result<Reports, Error> {
-    let (caller, app) = (&context.api.caller, Subscription::hash_of(&context.app));
+    let caller = &context.api.caller;
+    let app = Subscription::hash_of(&context.app);
     caller.check_feature(Feature::Moderation)?;
     match caller
         .call(shard, Call::Read(Query::Reports { app, from, limit }))

@@ -77,7 +77,8 @@ pub(super) async fn list_user_sanctions(
     Access(context): Access<USERS_READ>,
 ) -> Result<Json<Page<Sanction>>, Error> {
     context.api.caller.check_feature(Feature::Moderation)?;
-    let (app, now_ms) = (context.app.clone(), clock::now().unix_ms);
+    let app = context.app.clone();
+    let now_ms = clock::now().unix_ms;
     page_of(
         users::read_inbox(
             &context,

@@ -70,8 +70,10 @@ pub(super) async fn search_messages(
             .into(),
         limit: input::page_size(asked.limit)?,
     };
-    let (map, deadline) = (caller.shards.map(), Instant::now() + TIME_BUDGET);
-    let (actor, mut events) = (context.actor(context.name("user")?, &map), Vec::new());
+    let map = caller.shards.map();
+    let deadline = Instant::now() + TIME_BUDGET;
+    let actor = context.actor(context.name("user")?, &map);
+    let mut events = Vec::new();
     let mut sequence = Sequence::default();
     let is_merged =
         caller.check_feature(Feature::MergedSearch).is_ok() && Pager::accepts(&search.cursor);

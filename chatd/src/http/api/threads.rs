@@ -62,7 +62,8 @@ impl From<frame::Thread> for Thread {
 pub(super) async fn list_threads(
     Access(context): Access<MESSAGES_READ>,
 ) -> Result<Json<Page<Thread>>, Error> {
-    let ((limit, before), after) = (context.message_page()?, MsgId(0));
+    let (limit, before) = context.message_page()?;
+    let after = MsgId(0);
     let read = ConversationRead::Threads {
         before,
         after,
@@ -101,7 +102,8 @@ pub(super) async fn mark_thread(
     Access(context): Access<MESSAGES_WRITE>,
     body: Bytes,
 ) -> Result<StatusCode, Error> {
-    let (caller, ThreadRead { seen_up_to }) = (&context.api.caller, input::json(&body)?);
+    let caller = &context.api.caller;
+    let ThreadRead { seen_up_to } = input::json(&body)?;
     caller.check_feature(Feature::Threads)?;
     let mark = frame::ThreadMark {
         conversation: context.id("conversation")?,

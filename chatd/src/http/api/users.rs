@@ -169,10 +169,8 @@ pub(super) async fn issue_token(
         ttl_seconds,
         device,
     } = input::json(&body)?;
-    let (name, seconds) = (
-        context.name("user")?,
-        ttl_seconds.unwrap_or(DEFAULT_TOKEN_SECONDS),
-    );
+    let name = context.name("user")?;
+    let seconds = ttl_seconds.unwrap_or(DEFAULT_TOKEN_SECONDS);
     if !(1..=MAX_TOKEN_SECONDS).contains(&seconds) {
         return Err(Error::invalid(format!(
             "`ttl_seconds` must be from 1 to {MAX_TOKEN_SECONDS}"
@@ -219,7 +217,8 @@ pub(super) async fn revoke_tokens(
 pub(super) async fn list_devices(
     Access(context): Access<USERS_READ>,
 ) -> Result<Json<Page<Device>>, Error> {
-    let (app, current) = (context.app.clone(), DeviceId(0));
+    let app = context.app.clone();
+    let current = DeviceId(0);
     let Body::DevicesPage(page) = read(&context, AccountRead::Devices { app, current }).await?
     else {
         return Err(unexpected().into());
@@ -269,7 +268,8 @@ pub(super) async fn change(
     name: &str,
     change: AccountChange,
 ) -> Result<Body, Error> {
-    let (user, caller) = (context.user("name", name)?, &context.api.caller);
+    let user = context.user("name", name)?;
+    let caller = &context.api.caller;
     accounts::check::check(&change)?;
     let account = Account {
         app: context.app.clone(),

@@ -373,7 +373,8 @@ async fn replay(
     selection: Selection,
     discard: bool,
 ) -> Result<Json<Count>, Error> {
-    let (queue, count) = (endpoint(context).await?.id, AtomicU64::new(0));
+    let queue = endpoint(context).await?.id;
+    let count = AtomicU64::new(0);
     let once = |caller| replay_once(context, caller, queue, &selection, discard, &count);
     context.api.caller.under_one_map(once).await?;
     Ok(Json(Count {
@@ -424,7 +425,8 @@ async fn replay_once(
             .flatten()
             .copied()
             .collect();
-        let (mut after, mut more) = (0, status.state.dead > 0);
+        let mut after = 0;
+        let mut more = status.state.dead > 0;
         while more {
             if selection.ids.is_some() {
                 let Some(next) = wanted.range(after + 1..).next() else {

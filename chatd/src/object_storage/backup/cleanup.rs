@@ -93,7 +93,8 @@ impl<'a> Cleanup<'a> {
 
     /// The backups that have expired. One that cannot be read takes the place of no other.
     async fn expired(&self, policy: Policy, is_full_check: bool) -> Result<Vec<String>> {
-        let (cluster, repository) = (self.jobs.cluster, self.repository);
+        let cluster = self.jobs.cluster;
+        let repository = self.repository;
         if !is_full_check {
             let mut kept = repository.ordered_ids(&[cluster]).await?;
             let expired = self.expired_among(
@@ -125,7 +126,8 @@ impl<'a> Cleanup<'a> {
         is_full_check: bool,
         copies_media: bool,
     ) -> Result<()> {
-        let (cluster, repository) = (self.jobs.cluster, self.repository);
+        let cluster = self.jobs.cluster;
+        let repository = self.repository;
         for id in self.expired(policy, is_full_check).await? {
             let found = repository.read(cluster, id.clone()).await?;
             let Some(manifest) = found.and_then(|it| it.manifest.ok()) else {
@@ -150,7 +152,8 @@ impl<'a> Cleanup<'a> {
 
     /// Deletes the job's backup. It may belong to a cluster from which this one was restored.
     pub(in crate::object_storage) async fn delete(&mut self) -> Result<()> {
-        let (id, jobs) = (&self.job.backup, self.jobs);
+        let id = &self.job.backup;
+        let jobs = self.jobs;
         for ancestor in &jobs.ancestors {
             let marker = layout::deletion_marker(*ancestor, id);
             if let Some(found) = self.repository.read(*ancestor, id.clone()).await? {
@@ -300,7 +303,8 @@ impl<'a> Cleanup<'a> {
         shard: u16,
         only: Option<&Manifest>,
     ) -> Result<BTreeSet<Path>> {
-        let (repository, mut paths) = (self.repository, BTreeSet::new());
+        let repository = self.repository;
+        let mut paths = BTreeSet::new();
         if let Some(manifest) = only {
             for kind in [Kind::Segments, Kind::Media] {
                 if let Some(list) = manifest.list(kind, shard) {
@@ -389,7 +393,9 @@ impl<'a> Cleanup<'a> {
     /// Deletes objects while the job runs, and returns whether all are gone. A later backup may rely on
     /// those that are left.
     async fn remove(&mut self, paths: BTreeSet<Path>) -> Result<bool> {
-        let (repository, paths, mut are_gone) = (self.repository, Vec::from_iter(paths), true);
+        let repository = self.repository;
+        let paths = Vec::from_iter(paths);
+        let mut are_gone = true;
         for batch in paths.chunks(BATCH) {
             let jobs = backup_jobs::read(self.caller).await?;
             if jobs.running().map(|it| it.number) != Some(self.job.number) {

@@ -105,7 +105,8 @@ impl Repository {
         {
             // A restore can do without it.
             Err(error) if error.is::<Unusable>() => {
-                let (path, location) = (list.path(), self.location());
+                let path = list.path();
+                let location = self.location();
                 let text =
                     format!("the list of media files {path} in {location} is missing or corrupt");
                 Err(Unusable(text).into())

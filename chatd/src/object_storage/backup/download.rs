@@ -110,7 +110,8 @@ impl Download {
             }
             found => found?,
         };
-        let (mut lists, repository) = (found.manifest.lists(Kind::Segments), &found.repository);
+        let mut lists = found.manifest.lists(Kind::Segments);
+        let repository = &found.repository;
         lists.retain(|it| !repository.accepts(Loss::Shard(it.shard)));
         let checks = stream::iter(lists)
             .map(|list| async move { (list.shard, repository.check_complete(list).await) });
@@ -124,7 +125,8 @@ impl Download {
         &self,
         mut results: impl Stream<Item = (u16, Result<()>)> + Unpin,
     ) -> Result<BTreeSet<u16>> {
-        let (mut accepted, mut damaged) = (BTreeSet::new(), BTreeMap::new());
+        let mut accepted = BTreeSet::new();
+        let mut damaged = BTreeMap::new();
         while let Some((shard, result)) = results.next().await {
             match result.with_context(|| format!("shard {shard}")) {
                 Err(error) if shard != 0 && error.is::<Unusable>() => {
@@ -183,7 +185,8 @@ impl Download {
                 .all(|it| self.repository.accepts(Loss::Shard(*it))),
             "this restore has accepted the loss of the shards {lost:?}: keep them in `restore.accept_loss`, or restore into a new cluster"
         );
-        let (restore, cluster) = (Arc::new(Mutex::new(restore)), Arc::new(cluster));
+        let restore = Arc::new(Mutex::new(restore));
+        let cluster = Arc::new(cluster);
         let manifest = &self.manifest;
         let size = |replica: &Empty| manifest.shards[usize::from(replica.shard().0)].bytes;
         let bytes: u64 = missing.iter().map(size).sum();
@@ -201,7 +204,8 @@ impl Download {
         let progress = &Progress::new(&manifest.id, bytes);
         let mut shards = Vec::new();
         for replica in missing {
-            let (restore, cluster) = (Arc::clone(&restore), Arc::clone(&cluster));
+            let restore = Arc::clone(&restore);
+            let cluster = Arc::clone(&cluster);
             shards.push(async move {
                 let shard = replica.shard().0;
                 let restored = async {
@@ -249,7 +253,8 @@ impl Download {
             tracing::warn!("the backup's media files are not restored, because media is off here");
             return Ok(());
         };
-        let (storage, path) = (place.open()?, data.join(MISSING_MEDIA));
+        let storage = place.open()?;
+        let path = data.join(MISSING_MEDIA);
         let list = fs::File::create(&path);
         let mut list = list.with_context(|| format!("{} cannot be created", path.display()))?;
         let restored = self
@@ -278,7 +283,8 @@ impl Download {
         pauses_retention: bool,
         progress: &Progress,
     ) -> Result<Received> {
-        let (repository, shard) = (&self.repository, replica.shard().0);
+        let repository = &self.repository;
+        let shard = replica.shard().0;
         let list = self
             .manifest
             .list(Kind::Segments, shard)

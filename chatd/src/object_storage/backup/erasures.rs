@@ -262,7 +262,8 @@ impl Repository {
             self.add_erasures(caller, of, &missing).await?;
             return Ok(stored);
         }
-        let (key, mut chunks) = (self.erasure_key(caller), missing.chunks(FULL_BATCH));
+        let key = self.erasure_key(caller);
+        let mut chunks = missing.chunks(FULL_BATCH);
         // It is written last, so that a restore fails until every erasure is stored again.
         let last = Batch {
             replaces: corrupt,
@@ -291,7 +292,8 @@ impl Repository {
         stored: Stored,
         key: Option<&Key>,
     ) -> Result<()> {
-        let (mut inputs, mut has_other_key) = (Vec::new(), false);
+        let mut inputs = Vec::new();
+        let mut has_other_key = false;
         for (name, object) in &stored.objects {
             if let Object::Intact(batch, its_key) = object {
                 let differs = *its_key != key.map(|it| it.id);
@@ -304,7 +306,8 @@ impl Repository {
         if !has_other_key && inputs.len() <= MAX_SMALL_BATCHES {
             inputs.clear();
         }
-        let (mut combined, mut replaced) = (Batch::salted(of, &[]), stored.replaced.clone());
+        let mut combined = Batch::salted(of, &[]);
+        let mut replaced = stored.replaced.clone();
         while let Some((name, batch)) = inputs.pop() {
             combined.erasures.extend_from_slice(&batch.erasures);
             let inherited = batch
@@ -360,7 +363,8 @@ impl Repository {
             folder: folder(cluster),
             ..Stored::default()
         };
-        let (mut seen, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut replaced = BTreeSet::new();
         // Anybody who may write can add a plain object, so it must not hide an encrypted one.
         let mut replaced_if_plain = BTreeSet::new();
         // Objects may be combined meanwhile, so this goes on until a listing shows no new one.
@@ -428,7 +432,8 @@ impl Repository {
             .map(|it| it.id)
             .collect::<BTreeSet<_>>()
             .len();
-        let (folder, location) = (&stored.folder, self.location());
+        let folder = &stored.folder;
+        let location = self.location();
         ensure!(
             found >= count,
             Unusable(format!(
@@ -470,7 +475,8 @@ impl Repository {
     /// The erasures of `origin`, and of the clusters that were restored from it. They may repeat. Those of abandoned
     /// clusters come second.
     pub(crate) async fn erasures(&self, origin: u64) -> Result<(Vec<Listed>, Vec<Listed>)> {
-        let (mut all, mut abandoned) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut abandoned = Vec::new();
         for cluster in self.clusters().await? {
             // The count is written after its erasures, so it is read before them.
             let count = self.erasure_count(cluster).await?;

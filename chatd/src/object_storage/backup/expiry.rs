@@ -27,7 +27,9 @@ impl Policy {
     pub(super) fn expired(self, backups: &[(String, u64)]) -> Vec<String> {
         let now_ms = backups.last().map_or(0, |it| it.1);
         let thins = self.keep_hourly > 0 || self.keep_daily > 0;
-        let (mut hours, mut days, mut expired) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut hours = BTreeSet::new();
+        let mut days = BTreeSet::new();
+        let mut expired = Vec::new();
         for (newer, (id, created_ms)) in (0..).zip(backups.iter().rev()) {
             let age_ms = now_ms.saturating_sub(*created_ms);
             let is_recent = match self.keep_last {

@@ -64,7 +64,9 @@ pub async fn verify_backup(settings: &Settings, id: Option<&str>) -> Result<Stri
     let repository = open(settings)?;
     let id = id.unwrap_or(&settings.restore.backup);
     let found = repository.find(id).await?;
-    let (id, cluster, manifest) = (found.id, found.cluster, found.manifest?);
+    let id = found.id;
+    let cluster = found.cluster;
+    let manifest = found.manifest?;
     let progress = Progress::new(&id, manifest.bytes());
     let mut verification = Verification::begin(&repository, cluster, Some(NAMED_FILES)).await?;
     verification.select(manifest.all_lists());

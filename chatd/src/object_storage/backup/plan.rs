@@ -69,7 +69,8 @@ impl Plan {
         jobs: &Backups,
         job: &BackupJob,
     ) -> Result<Self> {
-        let (cluster, keys) = (jobs.cluster, &repository.keys);
+        let cluster = jobs.cluster;
+        let keys = &repository.keys;
         let key = job.options.and_then(|it| it.key).map(|id| keys.find(id));
         let key = key.transpose().context("a node cannot write the backup")?;
         ensure!(
@@ -89,7 +90,8 @@ impl Plan {
             Ok(previous) => (previous, None),
             Err(error) => (None, error.downcast().ok()),
         };
-        let (mut base, mut earlier) = (None, None);
+        let mut base = None;
+        let mut earlier = None;
         if let Some((last, previous)) = jobs.last_success.as_ref().zip(previous) {
             let is_cheap = repository.objects.is_folder() && last.total_bytes < SMALL_BACKUP_BYTES;
             let marker = layout::recheck_marker(cluster, &last.backup);
@@ -148,10 +150,8 @@ impl Plan {
 impl Present {
     /// Whether the new backup may rely on the stored object.
     pub(super) async fn has(&self, repository: &Repository, piece: &Piece) -> Result<bool> {
-        let (size, marker) = (
-            Some(piece.object_bytes()),
-            layout::corruption_marker(&piece.path),
-        );
+        let size = Some(piece.object_bytes());
+        let marker = layout::corruption_marker(&piece.path);
         if self.sizes.get(&piece.path).copied() == size {
             return Ok(!self.sizes.contains_key(&marker));
         }

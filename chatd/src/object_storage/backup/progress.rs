@@ -33,7 +33,9 @@ impl Progress {
         bar.inc(bytes);
         let intervals = bar.elapsed().as_secs() / LOG_INTERVAL.as_secs();
         if bar.is_hidden() && self.logged_intervals.swap(intervals, Ordering::Relaxed) < intervals {
-            let (backup, done_bytes, total_bytes) = (bar.message(), bar.position(), bar.length());
+            let backup = bar.message();
+            let done_bytes = bar.position();
+            let total_bytes = bar.length();
             tracing::info!(backup, done_bytes, total_bytes, "reading the backup");
         }
     }

@@ -178,7 +178,8 @@ impl Runner {
 
     /// If this fails, the job still runs, and its step is done again.
     async fn end(&self, job: &BackupJob, result: Result<Option<u64>>) {
-        let (backup, kind) = (&job.backup, job.kind());
+        let backup = &job.backup;
+        let kind = job.kind();
         let error = result.as_ref().err().map(|error| {
             let code = error.is::<BackupKeyError>().then_some(KEY_NEEDED);
             without_secrets(&format!("{}{error:#}", code.unwrap_or_default()))
@@ -371,7 +372,8 @@ impl Runner {
         jobs: &Backups,
         job: &BackupJob,
     ) -> Result<()> {
-        let (repository, Plan { layout, base, .. }) = (upload.repository, &upload.plan);
+        let repository = upload.repository;
+        let Plan { layout, base, .. } = &upload.plan;
         let media = self.upload_media_of_format_1(upload).await?;
         let uploaded = stream::iter(self.until_uploaded(job).await?);
         let entries = uploaded.map(|it| read_back(upload, it)).buffered(REQUESTS);
@@ -427,7 +429,8 @@ impl Runner {
             checked_ms: base.as_ref().map_or(job.started_ms, |it| it.checked_ms),
             layout: layout.clone(),
         };
-        let (cluster, id) = (jobs.cluster, &job.backup);
+        let cluster = jobs.cluster;
+        let id = &job.backup;
         // An earlier leader may have written it.
         let is_intact =
             |old: bytes::Bytes| Manifest::decode(&old, cluster, id, &repository.keys).is_ok();
@@ -440,7 +443,8 @@ impl Runner {
 
     /// Waits until every shard is complete.
     async fn until_uploaded(&self, job: &BackupJob) -> Result<Vec<ShardProgress>> {
-        let (mut last, mut advanced) = (Vec::new(), Instant::now());
+        let mut last = Vec::new();
+        let mut advanced = Instant::now();
         loop {
             let jobs = backup_jobs::read(&self.caller).await?;
             if jobs.running().map(|it| it.number) != Some(job.number) {

@@ -126,7 +126,8 @@ impl Schedule<'_> {
 
     /// Returns the ID of the newest backup and its damage, or `None` if the destination has no backup.
     async fn read_newest(&self, jobs: &Backups) -> Result<Option<(String, Option<String>)>> {
-        let (repository, cluster) = (&self.destination.open()?, jobs.cluster);
+        let repository = &self.destination.open()?;
+        let cluster = jobs.cluster;
         repository
             .check_not_vanished(jobs, self.destination.digest())
             .await?;
@@ -136,8 +137,8 @@ impl Schedule<'_> {
             .await?;
         let mut done = Verification::begin(repository, cluster, None).await?;
         let mut shard = u16::try_from(jobs.verified.as_ref().map_or(0, |it| it.next_shard))?;
-        let (mut pace, mut recorded) =
-            (Pace::new(self.destination.bytes_per_second), Instant::now());
+        let mut pace = Pace::new(self.destination.bytes_per_second);
+        let mut recorded = Instant::now();
         'newest: while let Some((_, id)) = repository.ordered_ids(&[cluster]).await?.pop() {
             let manifest = match repository
                 .read(cluster, id.clone())

@@ -85,7 +85,8 @@ impl Upload<'_> {
             return Ok(());
         }
         let jobs = backup_jobs::read(self.caller).await?;
-        let (mut open, mut reported) = (Vec::new(), Instant::now());
+        let mut open = Vec::new();
+        let mut reported = Instant::now();
         for cut in cuts {
             let shard = u32::from(cut.shard.0);
             let known = jobs.shards.binary_search_by_key(&shard, |it| it.shard);
@@ -122,7 +123,8 @@ impl Upload<'_> {
             if !self.caller.shards.leads(shard).await {
                 return Ok(());
             }
-            let (asked, turn) = (Instant::now(), turn.lock().await);
+            let asked = Instant::now();
+            let turn = turn.lock().await;
             if asked.elapsed() < STALE_LEADER || self.caller.shards.leads(shard).await {
                 let progress = self.shard(shard, &snapshot, progress).await?;
                 drop(turn);
@@ -159,13 +161,15 @@ impl Upload<'_> {
             .present(self.repository, Kind::Segments, shard.0)
             .await?;
         let list = snapshot.list();
-        let (mut verified, mut reported) = (None, Instant::now());
+        let mut verified = None;
+        let mut reported = Instant::now();
         progress.done_bytes = 0;
         for piece in self.plan.layout.segment_pieces(shard.0, list.segments()) {
             if !present.has(self.repository, &piece).await? {
                 self.pace.lock().await.admit(piece.bytes).await;
                 let verifies = verified.replace(piece.at.segment) != Some(piece.at.segment);
-                let (source, wanted) = (snapshot.clone(), piece.clone());
+                let source = snapshot.clone();
+                let wanted = piece.clone();
                 let read = spawn_blocking(move || read(&source, &wanted, verifies)).await?;
                 let object = read.with_context(|| format!("shard {shard} cannot be read"))?;
                 self.repository

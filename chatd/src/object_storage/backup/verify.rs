@@ -40,7 +40,8 @@ impl Files {
 
 impl fmt::Display for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (count, named) = (self.count, self.addresses.len());
+        let count = self.count;
+        let named = self.addresses.len();
         write!(
             f,
             "{count}. The addresses of the first {named} begin with: {}",

@@ -140,7 +140,8 @@ impl Layout {
         segments: &[SegmentMeta],
     ) -> Vec<Piece> {
         let pieces = segments.iter().flat_map(|meta| {
-            let (name, digest) = (meta.name, u128::from_be_bytes(meta.digest));
+            let name = meta.name;
+            let digest = u128::from_be_bytes(meta.digest);
             let text = format!(
                 "{:011x}-{}-{}-{digest:032x}",
                 name.position, name.part, name.level

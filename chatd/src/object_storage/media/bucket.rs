@@ -161,10 +161,8 @@ impl Bucket {
     /// Whether the bucket refuses a part without a checksum. Reading its Object Lock configuration would need
     /// another permission, so this sends such a part to an upload that it then aborts.
     async fn probe(&self) -> Result<bool, StoreError> {
-        let (s3, path) = (
-            client(&self.objects),
-            self.objects.full_path(&"files/probe".into()),
-        );
+        let s3 = client(&self.objects);
+        let path = self.objects.full_path(&"files/probe".into());
         let request = Request::put("/").body(vec![0].into())?;
         let id = s3
             .create_multipart(&path)
@@ -220,7 +218,8 @@ impl Bucket {
         part: Part,
         bytes: Bytes,
     ) -> Result<(), StoreError> {
-        let (path, index) = (self.path(file), part.number as usize - 1);
+        let path = self.path(file);
+        let index = part.number as usize - 1;
         if self.is_on(Service::Azure) {
             return blocks::put(&self.objects, &path, part, bytes).await;
         }
@@ -266,7 +265,8 @@ impl Bucket {
         file: &MediaFile,
         after: u32,
     ) -> Result<Option<PartList>, StoreError> {
-        let (request, after) = (Request::new(HttpRequestBody::empty()), after.to_string());
+        let request = Request::new(HttpRequestBody::empty());
+        let after = after.to_string();
         let query = [
             ("uploadId", &*file.multipart_id),
             ("part-number-marker", &after),
@@ -281,7 +281,8 @@ impl Bucket {
     /// The parts that have their expected size, in order, or `None` if the upload is complete already.
     async fn list(&self, file: &MediaFile) -> Result<Option<Vec<ListedPart>>, StoreError> {
         let expected: Vec<Part> = parts::of(file.size_bytes).collect();
-        let (mut listed, mut is_open) = (Vec::<ListedPart>::new(), false);
+        let mut listed = Vec::<ListedPart>::new();
+        let mut is_open = false;
         let mut after = 0;
         while let Some(page) = self.list_page(file, after).await? {
             is_open = true;
@@ -335,7 +336,8 @@ impl Bucket {
     }
 
     async fn join_parts(&self, file: &MediaFile) -> Result<(), StoreError> {
-        let (bucket, path) = (client(&self.objects), self.path(file));
+        let bucket = client(&self.objects);
+        let path = self.path(file);
         let explain = |error| self.explain(&error);
         if self.is_on(Service::Azure) {
             let headers = FileHeaders::of(file, self.lifetime.as_secs());

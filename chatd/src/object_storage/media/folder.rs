@@ -166,7 +166,8 @@ impl Folder {
     }
 
     pub(super) async fn begin(&self, file: &MediaFile) -> Result<(), StoreError> {
-        let (address, size_bytes) = (file.address(), file.size_bytes);
+        let address = file.address();
+        let size_bytes = file.size_bytes;
         self.blocking(move |root| {
             create_dir(&root.join("files"))?;
             check_space(root, size_bytes)?;
@@ -210,7 +211,8 @@ impl Folder {
     }
 
     pub(super) async fn arrived(&self, file: &MediaFile) -> Result<BTreeSet<u32>, StoreError> {
-        let (address, size_bytes) = (file.address(), file.size_bytes);
+        let address = file.address();
+        let size_bytes = file.size_bytes;
         self.blocking(move |root| {
             let listed = fs::read_dir(upload_dir(root, address)).and_then(|entries| {
                 let names = entries.map(|entry| Ok(entry?.file_name()));
@@ -230,7 +232,8 @@ impl Folder {
 
     pub(super) async fn complete(&self, address: Address) -> Result<(), StoreError> {
         self.blocking(move |root| {
-            let (dir, whole) = (upload_dir(root, address), file_path(root, address));
+            let dir = upload_dir(root, address);
+            let whole = file_path(root, address);
             let path = dir.join("data");
             or_missing(File::options().write(true).open(&path).and_then(|data| {
                 data.lock()?;

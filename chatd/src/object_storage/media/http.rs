@@ -110,7 +110,8 @@ fn error_response(refusal: &Refusal) -> Response<Body> {
 fn parse_part(path: &str) -> Option<(Address, Part)> {
     let (address, rest) = path.split_once('/')?;
     let (number, size_bytes) = rest.split_once('/')?;
-    let (number, size_bytes) = (number.parse().ok()?, size_bytes.parse().ok()?);
+    let number = number.parse().ok()?;
+    let size_bytes = size_bytes.parse().ok()?;
     Some((address.parse().ok()?, Part { number, size_bytes }))
 }
 
@@ -133,7 +134,8 @@ impl Media {
         let permit = self.transfers.try_acquire();
         let (reader, writer) = tokio::io::split(stream);
         let mut stream = tokio::io::join(Cursor::new(head).chain(reader), writer);
-        let (progress, is_admitted) = (&Progress::default(), permit.is_ok());
+        let progress = &Progress::default();
+        let is_admitted = permit.is_ok();
         let service = service_fn(|request| async move {
             let answer = match is_admitted {
                 true => Box::pin(self.route(request, progress)).await,
@@ -177,7 +179,8 @@ impl Media {
     }
 
     async fn route(&self, request: Request<Incoming>, progress: &Progress) -> Answer {
-        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let method = request.method().clone();
+        let uri = request.uri().clone();
         let resource = uri.path().strip_prefix(PATH).ok_or_else(not_found)?;
         let is_read = method == Method::GET || method == Method::HEAD;
         if method == Method::OPTIONS {

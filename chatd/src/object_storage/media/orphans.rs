@@ -27,7 +27,8 @@ impl Media {
         {
             return Ok(());
         }
-        let (ownership, caller) = (&self.ownership, &self.caller);
+        let ownership = &self.ownership;
+        let caller = &self.caller;
         let users = erased_ms.keys().copied().collect();
         let found = self.store()?.files_of(users).await;
         let mut has_kept = false;

@@ -42,7 +42,8 @@ impl Media {
             sessions.send(session, ToSession::Refused { req, refusal });
             return;
         };
-        let (media, sessions) = (Arc::clone(self), Arc::clone(sessions));
+        let media = Arc::clone(self);
+        let sessions = Arc::clone(sessions);
         tokio::spawn(async move {
             let answered =
                 tokio::time::timeout(TIMEOUT, Box::pin(media.answer(user.0, *body))).await;
@@ -136,8 +137,10 @@ impl Media {
         create: &frame::MediaCreate,
         usage: MediaUsage,
     ) -> Result<(MediaFile, bool), Refusal> {
-        let (store, metrics) = (self.store()?, &self.metrics.media);
-        let (size_bytes, limit) = (create.size_bytes, self.file_bytes);
+        let store = self.store()?;
+        let metrics = &self.metrics.media;
+        let size_bytes = create.size_bytes;
+        let limit = self.file_bytes;
         let admitted = if size_bytes > limit {
             Err(Refusal::new(
                 Code::ContentTooLarge,

@@ -31,7 +31,8 @@ async fn watch(
             return Ok(all);
         };
         if !std::mem::replace(&mut is_logged, true) {
-            let (setting, lease_s) = (location.setting, open.lease.duration_s);
+            let setting = location.setting;
+            let lease_s = open.lease.duration_s;
             tracing::info!(
                 setting,
                 lease_s,
@@ -161,7 +162,8 @@ impl Ownership {
 
     /// Whether a successor may take over. If another node has seen the lease expire, only a renewal counts.
     pub(crate) async fn has_source_stopped(&self, of: &Standing) -> Result<bool> {
-        let (successor, was_expired) = (&of.holder, of.provenance.has_source_stopped);
+        let successor = &of.holder;
+        let was_expired = of.provenance.has_source_stopped;
         let mut has_stopped = true;
         let unreadable =
             "the lease of the source cannot be read (if its location is gone, remove the setting)";

@@ -114,7 +114,8 @@ impl Lease {
 
     /// Writes the lease. A store that refuses to overwrite it gets an empty object that is named by the time.
     pub(super) async fn write(&self, objects: &Objects) -> Result<(), StoreError> {
-        let (store, path) = (objects.store(), Path::from(LEASES).join(self.name()));
+        let store = objects.store();
+        let path = Path::from(LEASES).join(self.name());
         let json = serde_json::to_vec(self).expect("texts and numbers");
         let Err(error) = store.put(&path, json.into()).await else {
             return Ok(());
@@ -136,7 +137,8 @@ impl Lease {
 
     /// Deletes the renewals that no reader looks at, up to the first one that is still locked.
     pub(super) async fn prune(&self, objects: &Objects) -> anyhow::Result<()> {
-        let (store, needed) = (objects.store(), self.horizon_ms() / PERIOD_MS);
+        let store = objects.store();
+        let needed = self.horizon_ms() / PERIOD_MS;
         for period in store
             .list_with_delimiter(Some(&self.renewals()))
             .await?
@@ -164,7 +166,8 @@ impl Lease {
             name.bytes()
                 .all(|it| it.is_ascii_alphanumeric() || it == b'-')
         };
-        let (store, mut all) = (objects.store(), BTreeMap::new());
+        let store = objects.store();
+        let mut all = BTreeMap::new();
         for (path, _) in objects
             .sizes(&LEASES.into(), is_name)
             .await?

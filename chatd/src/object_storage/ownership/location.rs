@@ -115,7 +115,8 @@ impl Location {
 
     /// Reads the leases. One has expired if it has not changed for its duration, which needs no common clock.
     pub(super) async fn leases(&self, reader: &Holder) -> Result<Vec<Seen>> {
-        let (mut seen, asked) = (self.seen.lock().await, Instant::now());
+        let mut seen = self.seen.lock().await;
+        let asked = Instant::now();
         let leases = self.checked(Lease::read_all(&*self.objects()?, reader).await)?;
         let mut earlier = std::mem::take(&mut *seen);
         for (name, lease) in leases {
@@ -151,7 +152,8 @@ impl Location {
 
     /// Concurrent callers share one look, also if it fails.
     pub(crate) async fn access(&self, of: &Standing) -> Result<Access> {
-        let (asked, mut looked) = (Instant::now(), self.looked.lock().await);
+        let asked = Instant::now();
+        let mut looked = self.looked.lock().await;
         let is_valid = |it: &Looked| {
             it.kind == of.kind()
                 && (it.at >= asked || it.access.is_ok() && it.at.elapsed() < self.interval())
@@ -173,7 +175,8 @@ impl Location {
 
     /// A copy takes a location for itself if that cannot be its source's.
     async fn look(&self, of: &Standing) -> Result<Access> {
-        let (own, is_copy) = (&of.holder, of.kind() == Kind::Copy);
+        let own = &of.holder;
+        let is_copy = of.kind() == Kind::Copy;
         let has_data = is_copy && self.has_data(own).await?;
         let read = self.leases(own).await;
         let is_unknown = read.is_err();

@@ -96,7 +96,8 @@ impl Ownership {
         destination: Option<&Destination>,
         caller: &Caller,
     ) -> Neighbours {
-        let (known, mut found) = (self.neighbours.load_full(), Neighbours::default());
+        let known = self.neighbours.load_full();
+        let mut found = Neighbours::default();
         for location in self.own_locations() {
             if let Some(access) = location
                 .access(standing)

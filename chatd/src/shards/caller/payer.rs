@@ -161,11 +161,9 @@ impl Bill {
 
     /// Settles the difference between the charge and the actual cost.
     pub(super) fn settle(self, answer: &ToSession) {
-        let (cost, backends, now_ms) = (
-            self.price.with_answer(answer),
-            &self.payer.backends,
-            clock::mono_ms(),
-        );
+        let cost = self.price.with_answer(answer);
+        let backends = &self.payer.backends;
+        let now_ms = clock::mono_ms();
         let (app, _) = self.payer.key.get().expect("a bill has a payer");
         if let Some(charged) = self.charged {
             // A duplicate is free, so that the stored items of a repeated batch leave the limit to its other items.

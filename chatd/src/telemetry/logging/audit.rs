@@ -51,7 +51,8 @@ pub(super) fn start(path: &Path) -> Result<()> {
                 path.display()
             )
         })?;
-        let (path, mut retries) = (path.to_owned(), false);
+        let path = path.to_owned();
+        let mut retries = false;
         Queue::start(&DROPPED, move |line| {
             if REOPENS.swap(false, Relaxed) || retries {
                 match open(&path) {

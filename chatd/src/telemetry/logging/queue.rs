@@ -55,7 +55,8 @@ impl Queue {
 
     /// Waits briefly until the queued lines are written.
     pub(super) fn drain(&self) {
-        let ((done, written), deadline) = (bounded(0), Instant::now() + DRAIN_TIMEOUT);
+        let (done, written) = bounded(0);
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
         if self
             .jobs
             .send_deadline(Job::Confirm(done), deadline)

@@ -93,7 +93,8 @@ impl Catalog {
         M: EncodeMetric + LabelNames + Clone + Debug + Send + Sync + 'static,
     {
         self.describe(name, &format!("{help}."), metric.metric_type(), M::LABELS);
-        let (registry, metric) = (&mut self.registry, metric.clone());
+        let registry = &mut self.registry;
+        let metric = metric.clone();
         match name.strip_suffix("_seconds") {
             Some(name) => registry.register_with_unit(name, help, Unit::Seconds, metric),
             None => registry.register(name, help, metric),
@@ -108,7 +109,8 @@ impl Catalog {
             ""
         };
         let labels: Vec<_> = labels.iter().map(|label| format!("`{label}`")).collect();
-        let (kind, labels) = (kind.as_str(), labels.join(", "));
+        let kind = kind.as_str();
+        let labels = labels.join(", ");
         self.rows.push(format!(
             "| `{PREFIX}_{name}{suffix}` | {kind} | {labels} | {help} |"
         ));

@@ -39,7 +39,8 @@ impl From<Throttled> for LoadSource {
             (_, Some(sender)) => ("sender", sender.0.to_string()),
             _ => ("import", String::new()),
         };
-        let (app, kind) = (throttled.app, kind.into());
+        let app = throttled.app;
+        let kind = kind.into();
         Self { app, kind, id }
     }
 }

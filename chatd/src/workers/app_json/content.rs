@@ -136,7 +136,8 @@ impl TryFrom<Parts> for Content {
     type Error = &'static str;
 
     fn try_from(parts: Parts) -> Result<Self, Self::Error> {
-        let (fields, MoreFiles(more_files)) = (parts.fields, parts.more_files.unwrap_or_default());
+        let fields = parts.fields;
+        let MoreFiles(more_files) = parts.more_files.unwrap_or_default();
         match (parts.text, parts.media, parts.custom, parts.system) {
             (_, None, ..) if !more_files.is_empty() => {
                 Err("`more_files` needs a first file in `media`")

@@ -25,21 +25,18 @@ pub(super) struct Target {
 
 impl Target {
     fn log(&self, error: Option<&str>) {
-        let (now_ms, mut warned_ms) = (
-            clock::mono_ms(),
-            self.warned_ms
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+        let now_ms = clock::mono_ms();
+        let mut warned_ms = self
+            .warned_ms
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if warned_ms.map_or(error.is_none(), |it| now_ms < it + WARNING_INTERVAL_MS) {
             return;
         }
         *warned_ms = error.map(|_| now_ms);
-        let (app, webhook, concurrency) = (
-            &self.endpoint.app,
-            &self.endpoint.name,
-            self.requests.size(),
-        );
+        let app = &self.endpoint.app;
+        let webhook = &self.endpoint.name;
+        let concurrency = self.requests.size();
         match error {
             Some(error) => tracing::warn!(
                 app,
@@ -92,7 +89,8 @@ impl Webhooks {
     /// Tells the diagnosis whether a `push.needed` has reached the app's backend.
     pub(super) fn record_push_needed(&self, app: &str, error: Option<String>) {
         const ADVICE: &str = "give the app a working webhook for push.needed, or set push.apns_key_file or push.fcm_key_file on every node and check push.native_apps";
-        let (failures, name) = (&self.metrics.push_failures, format!("push.needed ({app})"));
+        let failures = &self.metrics.push_failures;
+        let name = format!("push.needed ({app})");
         failures.record(&name, error.map(|it| (it, ADVICE)), clock::mono_ms());
     }
 
@@ -112,7 +110,8 @@ impl Webhooks {
         let body = payload::body(&endpoint.app, item).to_string();
         let headers = signature::headers(&endpoint.secret, id, &body);
         let posted = self.client.post(&endpoint.url, headers, body.into_bytes());
-        let (began_ms, posted) = (clock::mono_ms(), posted.await);
+        let began_ms = clock::mono_ms();
+        let posted = posted.await;
         let status = posted.as_ref().ok().map(|it| it.status.as_u16());
         let load = match Load::of(status, clock::mono_ms() - began_ms) {
             _ if status.is_none() && !target.requests.mark_unanswered(item.conversation()) => {

@@ -96,10 +96,8 @@ impl Client {
         let request = request
             .body(body.into())
             .map_err(|error| error.to_string())?;
-        let (pool, deadline) = (
-            self.pool.get_or_init(|| self.connect()),
-            Instant::now() + self.timeout,
-        );
+        let pool = self.pool.get_or_init(|| self.connect());
+        let deadline = Instant::now() + self.timeout;
         let response = timeout_at(deadline, pool.send(request)).await;
         let response = response.map_err(|_| format!("no response within {:?}", self.timeout))?;
         let response =

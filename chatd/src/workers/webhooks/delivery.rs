@@ -98,10 +98,13 @@ impl Delivery {
         target: Option<Arc<Target>>,
         in_flight: &mut InFlight,
     ) -> Result<(), Refusal> {
-        let (caller, shard, queue) = (&self.caller, self.shard, self.queue);
+        let caller = &self.caller;
+        let shard = self.shard;
+        let queue = self.queue;
         // An event is read only when it can be sent at once, so that it shows nothing that was revoked
         // or deleted while it waited.
-        let (mut permit, mut free) = (None, u32::MAX);
+        let mut permit = None;
+        let mut free = u32::MAX;
         if let Some(Target { requests, .. }) = target.as_deref() {
             permit = Some(Arc::clone(requests).slot().await);
             free = u32::try_from(requests.free_slots() + 1).unwrap_or(free);
@@ -119,9 +122,11 @@ impl Delivery {
                 .await;
             return Ok(());
         }
-        let (mut outcomes, mut attempts) = (Vec::new(), FuturesUnordered::new());
+        let mut outcomes = Vec::new();
+        let mut attempts = FuturesUnordered::new();
         // What is in flight since an earlier round is slow.
-        let (slow, mut started) = (in_flight.counts(), HashMap::new());
+        let slow = in_flight.counts();
+        let mut started = HashMap::new();
         for (at, item) in batch.items.into_iter().enumerate() {
             let conversation = item.conversation();
             let slow = slow.get(&conversation).copied().unwrap_or(0);
@@ -143,7 +148,8 @@ impl Delivery {
                 break;
             }
             outcomes.push(self.dispatcher.notifier.without_own(&item, item.lease()));
-            let (dispatcher, target) = (Arc::clone(&self.dispatcher), target.clone());
+            let dispatcher = Arc::clone(&self.dispatcher);
+            let target = target.clone();
             // Tasks start in any order, so a notification takes its place here.
             let places = dispatcher.order.enter(&item);
             attempts.push(tokio::spawn(async move {
@@ -208,7 +214,8 @@ impl Delivery {
             .settle(clock::mono_ms(), outcomes, suspects, retry_ms);
         let reply = self.caller.call(self.shard, settle).await?;
         if let (Reply::Count(count @ 1..), Some(Target { endpoint, .. })) = (reply, target) {
-            let (app, webhook) = (&endpoint.app, &endpoint.name);
+            let app = &endpoint.app;
+            let webhook = &endpoint.name;
             tracing::warn!(app, webhook, count, "webhook events became dead letters");
         }
         Ok(())

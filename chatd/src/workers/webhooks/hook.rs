@@ -133,7 +133,8 @@ impl Hooks {
         question: Question,
     ) {
         let hook = self.hooks.load().get(&question.sender.app).cloned();
-        let (hooks, sessions) = (Arc::clone(self), Arc::clone(sessions));
+        let hooks = Arc::clone(self);
+        let sessions = Arc::clone(sessions);
         tokio::spawn(async move {
             let verdict = Box::new(match hook.filter(|it| it.is_called) {
                 Some(hook) => hooks.decide(&hook, &question).await,
@@ -161,7 +162,8 @@ impl Hooks {
             .get_or_create(&Reason { reason })
             .inc();
         if hook.is_failing.swap(called.is_err(), Ordering::Relaxed) != called.is_err() {
-            let (app, webhook) = (&endpoint.app, &endpoint.name);
+            let app = &endpoint.app;
+            let webhook = &endpoint.name;
             match &called {
                 Err(error) => tracing::warn!(app, webhook, error, "a hook before sending fails"),
                 Ok(_) => tracing::info!(app, webhook, "a hook before sending has recovered"),

@@ -85,10 +85,8 @@ impl Provider {
         settings: &PushSettings,
         verifier: Option<&Arc<Verifier>>,
     ) -> Result<Vec<Self>> {
-        let (client, mut all) = (
-            || Client::new(POLICY, verifier.cloned(), TIMEOUT),
-            Vec::new(),
-        );
+        let client = || Client::new(POLICY, verifier.cloned(), TIMEOUT);
+        let mut all = Vec::new();
         if let Some(path) = &settings.apns_key_file {
             let url = base_url("push.apns_url", &settings.apns_url)?;
             let apns = apns::Apns::load(path, settings, url, client().http2());
@@ -179,7 +177,8 @@ impl Native {
         if sent.advice.is_some() || matches!(sent.pushed, Pushed::Accepted) {
             self.record(provider, &sent);
         }
-        let (failures, now_ms) = (&self.metrics.push_failures, clock::mono_ms());
+        let failures = &self.metrics.push_failures;
+        let now_ms = clock::mono_ms();
         if let Some((service, advice)) = sent.device_advice {
             failures.record(service, Some((sent.reason.clone(), advice)), now_ms);
         } else if matches!(sent.pushed, Pushed::Accepted) {
@@ -210,7 +209,8 @@ impl Native {
     }
 
     fn record(&self, provider: &Provider, sent: &Sent) {
-        let (problems, provider) = (&self.metrics.push_problems, provider.name());
+        let problems = &self.metrics.push_problems;
+        let provider = provider.name();
         if let Some(advice) = sent.advice.filter(|_| !problems.has(provider)) {
             tracing::error!(
                 provider,

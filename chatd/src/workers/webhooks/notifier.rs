@@ -85,7 +85,9 @@ impl Notifier {
         for (target, place) in item.targets.iter().zip(places) {
             pushes.push(self.notify_device(caller, item, target, place, &alert));
         }
-        let (mut gone, mut finished, mut waits_ms) = (Vec::new(), Vec::new(), Vec::new());
+        let mut gone = Vec::new();
+        let mut finished = Vec::new();
+        let mut waits_ms = Vec::new();
         for (device, pushed) in join_all(pushes).await.into_iter().flatten() {
             match pushed {
                 Pushed::Accepted | Pushed::Rejected => finished.push(device),
@@ -113,7 +115,8 @@ impl Notifier {
         place: Place,
         alert: &OnceCell<Alert>,
     ) -> Option<(u64, Pushed)> {
-        let (device, metrics) = (target.device, &self.metrics.apps);
+        let device = target.device;
+        let metrics = &self.metrics.apps;
         let tag = payload::tag(item, place.wait_for_turn().await);
         if place.is_superseded() {
             return Some((device, Pushed::Rejected));
@@ -156,11 +159,9 @@ impl Notifier {
         alert: impl Future<Output = &Alert>,
         tag: &str,
     ) -> Pushed {
-        let (throttle, user, token) = (
-            &self.native_throttle,
-            item.event.recipient,
-            to.token.as_str(),
-        );
+        let throttle = &self.native_throttle;
+        let user = item.event.recipient;
+        let token = to.token.as_str();
         let turn = throttle
             .turn(user, device, provider.name().to_owned())
             .await;
@@ -170,7 +171,8 @@ impl Notifier {
         let Some(turn) = turn.filter(|_| paused_ms == 0) else {
             return Pushed::Throttled(paused_ms);
         };
-        let (alert, began_ms) = (alert.await, clock::mono_ms());
+        let alert = alert.await;
+        let began_ms = clock::mono_ms();
         let sent = self.native.send(provider, to, alert, tag).await;
         turn.record(began_ms, Some(sent.status).filter(|it| *it != 0));
         if let Pushed::Failed(wait_ms @ 1..) = sent.pushed {
@@ -214,7 +216,8 @@ impl Notifier {
                 return Pushed::Rejected;
             }
         };
-        let (origin, user) = (url.origin(), item.event.recipient);
+        let origin = url.origin();
+        let user = item.event.recipient;
         let turn = self.throttle.turn(user, device, origin.clone()).await;
         let paused_ms = self.throttle.paused_ms(endpoint, clock::mono_ms());
         let Some(turn) = turn.filter(|_| paused_ms == 0) else {
@@ -230,7 +233,8 @@ impl Notifier {
         };
         let topic = payload::topic(auth, tag);
         let headers = vapid.headers(&origin, topic, clock::now().unix_ms / 1000);
-        let (began_ms, posted) = (clock::mono_ms(), client.post(endpoint, headers, body).await);
+        let began_ms = clock::mono_ms();
+        let posted = client.post(endpoint, headers, body).await;
         turn.record(began_ms, posted.as_ref().ok().map(|it| it.status.as_u16()));
         let response = match posted {
             Ok(response) => response,
@@ -240,7 +244,8 @@ impl Notifier {
                 return Pushed::Failed(0);
             }
         };
-        let (status, wait_ms) = (response.status.as_u16(), response.retry_after_ms);
+        let status = response.status.as_u16();
+        let wait_ms = response.retry_after_ms;
         let pushed = match status {
             200..=299 => {
                 self.record(&origin, None);
@@ -264,13 +269,15 @@ impl Notifier {
 
     /// Tells the diagnosis the result of a Web Push request.
     fn record(&self, service: &str, problem: Option<(String, &'static str)>) {
-        let (failures, name) = (&self.metrics.push_failures, format!("Web Push ({service})"));
+        let failures = &self.metrics.push_failures;
+        let name = format!("Web Push ({service})");
         failures.record(&name, problem, clock::mono_ms());
     }
 
     fn log(&self, service: &str, status: u16, reason: &str) {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        let (key, now_ms) = ((service.to_owned(), status), clock::mono_ms());
+        let key = (service.to_owned(), status);
+        let now_ms = clock::mono_ms();
         logged.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < LOG_INTERVAL_MS);
         if logged.len() < MAX_LOG_LINES && !logged.contains_key(&key) {
             logged.insert(key, now_ms);

@@ -194,7 +194,8 @@ fn reported(event: &QueuedEvent) -> Value {
 
 /// A message, operation or group change, in the form that history has.
 fn committed(item: &Item) -> Value {
-    let (event, sealed) = (&item.event, item.body());
+    let event = &item.event;
+    let sealed = item.body();
     let header = Header {
         kind: Kind::Message,
         flags: 0,

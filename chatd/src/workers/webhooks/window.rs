@@ -104,7 +104,8 @@ impl Window {
     /// Waits for a slot.
     pub(super) async fn slot(self: Arc<Self>) -> Slot {
         let acquire = |of: &Arc<Semaphore>| Arc::clone(of).acquire_owned();
-        let (permit, mut share) = (acquire(&self.permits).await.ok(), None);
+        let permit = acquire(&self.permits).await.ok();
+        let mut share = None;
         let halvings = self.state().halvings;
         if let Some([own, shared]) = &self.shares {
             share = tokio::select! {
@@ -157,7 +158,8 @@ impl Window {
     /// Counts the result of a request that still has its slot.
     pub(super) fn record(&self, load: Load) {
         let state = &mut *self.state();
-        let (size, round) = (state.size, &mut state.round);
+        let size = state.size;
+        let round = &mut state.round;
         match load {
             Load::RefusingRetry => round.refused_retries += 1,
             _ => round.results += 1,

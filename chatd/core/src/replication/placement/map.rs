@@ -62,7 +62,8 @@ impl ShardMap {
     /// The shard that owns a key.
     #[must_use]
     pub fn shard_of(&self, key: InboxKey) -> ShardId {
-        let (count, key) = (self.initial_count(), u128::from(key.0));
+        let count = self.initial_count();
+        let key = u128::from(key.0);
         let mut width = (1 << 64) / u128::from(count);
         let mut index = u16::try_from(key / width)
             .unwrap_or(u16::MAX)
@@ -81,7 +82,8 @@ impl ShardMap {
     #[must_use]
     pub fn keys_of(&self, shard: ShardId) -> RangeInclusive<u64> {
         let count = self.initial_count();
-        let (upper_halves, index) = ((shard.0 - 1) / count, (shard.0 - 1) % count);
+        let upper_halves = (shard.0 - 1) / count;
+        let index = (shard.0 - 1) % count;
         let mut width = (1 << 64) / u128::from(count);
         let mut first = width * u128::from(index);
         let mut end = if index + 1 == count {

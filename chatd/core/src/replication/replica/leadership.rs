@@ -72,7 +72,8 @@ impl Leadership {
     /// Ticks Raft, and advances the timers of a pending campaign and of a leadership transfer.
     pub(super) fn tick<S: ShardStore>(&mut self, node: &mut Raft<S>) {
         // Raft draws a timeout of its own whenever term or role change, and reads it only in a tick.
-        let (voters, id) = (node.store().1.voters(), ReplicaId(node.raft.id));
+        let voters = node.store().1.voters();
+        let id = ReplicaId(node.raft.id);
         let ticks = election::timeout_ticks(voters, id, self.seed, node.raft.term);
         node.raft.set_randomized_election_timeout(ticks);
         node.tick();
@@ -110,7 +111,8 @@ impl Leadership {
         if node.store().1.is_voter(gone) {
             self.gone.insert(gone);
         }
-        let (voters, term) = (node.store().1.voters(), node.raft.term);
+        let voters = node.store().1.voters();
+        let term = node.raft.term;
         if node.raft.leader_id == gone.0 {
             let id = ReplicaId(node.raft.id);
             self.campaign_in = Some(election::campaign_ticks(voters, id, gone));

@@ -77,7 +77,8 @@ pub(super) fn recover_commit(store: &mut impl ShardStore) -> u64 {
     let unflushed = (store.flushed() + 1).max(store.first_position())..=store.last_position();
     let is_change = |position: &u64| store.entry(*position).is_some_and(|it| it.kind != 0);
     let mut changes = unflushed.rev().filter(is_change);
-    let (last, commit) = (changes.next(), changes.next().unwrap_or(0));
+    let last = changes.next();
+    let commit = changes.next().unwrap_or(0);
     let state = store.hard_state();
     if commit > state.commit && !is_planted!(LeavesTwoChangesUncommitted) {
         store.set_hard_state(HardState { commit, ..state });

@@ -48,7 +48,8 @@ impl<S: ShardStore> Replica<S> {
     /// Sends heartbeats now if a learner has acknowledged nothing. Its node creates it only after the
     /// first append was dropped, and Raft would try again only after the next regular heartbeat.
     pub(crate) fn contact_new_learners(&mut self) {
-        let (raft, first) = (&self.raft.raft, self.store().first_position());
+        let raft = &self.raft.raft;
+        let first = self.store().first_position();
         let mut learners = self.members().learners().iter();
         let is_new = |it: &Progress| it.matched == 0 && it.next_idx >= first;
         if learners.any(|it| raft.prs().get(it.replica).is_some_and(is_new)) {

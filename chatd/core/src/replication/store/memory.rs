@@ -195,7 +195,8 @@ impl ReadRows for MemoryStore {
             Direction::Rising => Box::new(rows),
             Direction::Falling => Box::new(rows.rev()),
         };
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (key, row) in rows.take(range.limit) {
             let mut row = row.clone();
             row.body = row.body.filter(|_| range.body_bytes > 0);
@@ -226,10 +227,8 @@ impl ReadRows for MemoryStore {
     ) -> Result<Vec<GroupHead>, Unreadable> {
         let mut highest = BTreeMap::new();
         for &family in families {
-            let (from, to) = (
-                Key::new(inbox.0, family, &[]),
-                Key::new(inbox.0, family, &[0xff; 32]),
-            );
+            let from = Key::new(inbox.0, family, &[]);
+            let to = Key::new(inbox.0, family, &[0xff; 32]);
             self.readable(&from, &to)?;
             for key in self.rows.range(from..=to).map(|(key, _)| key) {
                 let (group, order) = key.sub().split_at(8);

@@ -293,7 +293,8 @@ impl Topology {
             let text = format!("a cluster can have at most {MAX_MEMBERS} members");
             return Err(Refusal::Conflict(text));
         }
-        let (node, leaving) = (node.clone(), false);
+        let node = node.clone();
+        let leaving = false;
         self.members.insert(at, Member { node, leaving });
         Ok(())
     }

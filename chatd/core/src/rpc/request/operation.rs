@@ -17,7 +17,8 @@ pub(crate) fn is_undecided(map: &ShardMap, op: &Operation) -> bool {
 
 /// Whether the target's id fits a direct message to the actor.
 pub(crate) fn may_be_received(map: &ShardMap, op: &Operation) -> bool {
-    let (actor, target) = (UserId(op.action.actor), MsgId(op.action.target));
+    let actor = UserId(op.action.actor);
+    let target = MsgId(op.action.target);
     ConversationId(op.conversation)
         .user()
         .is_some_and(|peer| match target.is_imported() {
@@ -66,7 +67,9 @@ pub(crate) fn build_fallback(map: &ShardMap, first: &Request) -> Option<ToShard>
     if !(is_received || is_expired || is_local) {
         return None;
     }
-    let (origin, mut op, body) = (*origin, op.clone(), body.clone());
+    let origin = *origin;
+    let mut op = op.clone();
+    let body = body.clone();
     (op.is_received, op.is_expired, op.is_local) = (is_received, is_expired, is_local);
     Some(ToShard {
         shard: route(map, &op),

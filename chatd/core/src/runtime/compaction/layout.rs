@@ -203,7 +203,8 @@ impl Layout {
             return;
         }
         self.pending.sort_by_key(|it| it.number);
-        let (mut read_through, mut before_purge) = (0, 0);
+        let mut read_through = 0;
+        let mut before_purge = 0;
         for (at, pending) in self.pending.iter_mut().enumerate() {
             let must_wait = at > 0 && pending.rewrite_through > 0
                 || pending.plan.inputs[0].position <= read_through;

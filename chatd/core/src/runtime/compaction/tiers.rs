@@ -94,7 +94,8 @@ fn due_within(mut runs: &[Run], limits: Limits) -> u64 {
 
 /// The number and the size of the inputs of each possible merge that begins with the first run.
 fn merges_at_start(runs: &[Run], limits: Limits) -> impl Iterator<Item = (usize, u64)> {
-    let (mut total, mut largest) = (0, 0);
+    let mut total = 0;
+    let mut largest = 0;
     let windows = (1..=MAX_INPUTS).zip(runs).map_while(move |(count, run)| {
         (total, largest) = (total + run.bytes, largest.max(run.bytes));
         // Growth bounds how often a byte is rewritten. Three quarters of the fan-in are enough,

@@ -147,15 +147,20 @@ impl Acks {
         commands: usize,
         marks: impl Fn(UserId, u64, u64, usize) -> Result<(Vec<ConversationMark>, u64), Unreadable>,
     ) -> Result<Vec<marks::Acks>, Unreadable> {
-        let (mut taken, mut devices, mut rests, mut looked) = (vec![], vec![], vec![], 0);
+        let mut taken = vec![];
+        let mut devices = vec![];
+        let mut rests = vec![];
+        let mut looked = 0;
         let mut marked = 0;
         while looked < EVENTS_PER_FLUSH
             && taken.len() < commands
             && let Some(((user, device), collected)) = self.next()
         {
-            let (mut found, mut reached) = (Vec::new(), collected.to);
+            let mut found = Vec::new();
+            let mut reached = collected.to;
             if collected.to > collected.from {
-                let (from, to) = (collected.from, collected.to);
+                let from = collected.from;
+                let to = collected.to;
                 (found, reached) = marks(user, from, to, EVENTS_PER_DEVICE)?;
             }
             add_seen(&mut found, &collected.seen);

@@ -73,7 +73,8 @@ impl<'a> Actor<'a> {
             None,
         )?;
         op.by_server = true;
-        let (shard, op) = (operation::route(self.map, &op), Box::new(op));
+        let shard = operation::route(self.map, &op);
+        let op = Box::new(op);
         let request = Request::Operation { origin, op, body };
         Ok(ToShard::new(self.map, shard, request))
     }
@@ -181,7 +182,8 @@ impl<'a> Actor<'a> {
         }
         op.by_server = true;
         let shard = router::of_conversation(self.map, ConversationId(op.group));
-        let (body, op) = (groups::request::group_body(&op, salt), Box::new(op));
+        let body = groups::request::group_body(&op, salt);
+        let op = Box::new(op);
         let request = Request::GroupOp { origin, op, body };
         Ok(ToShard::new(self.map, shard, request))
     }

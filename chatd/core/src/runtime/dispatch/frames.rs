@@ -143,7 +143,8 @@ fn serve(ex: &mut Exchange<'_>, frame: Body) -> Served {
 
 /// Key packages belong to an account, and commits change a group.
 fn serve_encryption(ex: &mut Exchange<'_>, frame: Body) -> Served {
-    let (salt, device) = (ex.session.salts.draw(), ex.session.device.0);
+    let salt = ex.session.salts.draw();
+    let device = ex.session.device.0;
     ex.begin(Feature::Encryption)?;
     match frame {
         Body::KeyPackagesPut(put) => {

@@ -42,7 +42,8 @@ pub(crate) fn apply_entry(
             operations::apply::to_author(shard, copy, changes)
         }
         Some(Effect::Operation(copy)) if copy.action.verb() == Verb::Hide => {
-            let (user, msg_id) = (UserId(copy.action.actor), MsgId(copy.action.target));
+            let user = UserId(copy.action.actor);
+            let msg_id = MsgId(copy.action.target);
             hidings::record(shard, GroupId(copy.conversation), user, msg_id, changes)
         }
         Some(Effect::Operation(copy)) => {

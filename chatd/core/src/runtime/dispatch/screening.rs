@@ -94,7 +94,8 @@ fn screen_send(rows: &impl Values, deleted_inboxes: &InboxFloors, send: &mut Sen
 
 /// A message that an erasure covers loses its names and its text. A later one is refused while a name is vacant.
 fn screen_import(rows: &impl Values, message: &mut ImportMessage, body: &mut Bytes) -> Stepped<()> {
-    let (mut is_covered, mut admitted) = (false, Ok(()));
+    let mut is_covered = false;
+    let mut admitted = Ok(());
     for name in [&message.sender_name, &message.to_name] {
         if !name.is_empty()
             && let Some(erased) = load_erased(rows, UserId::of(&message.app, name))?

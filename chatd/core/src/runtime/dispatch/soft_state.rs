@@ -178,7 +178,8 @@ impl Features {
         cx: &mut LeaderContext<'_, S>,
         attach: &Attach,
     ) -> Result<(), Unreadable> {
-        let (user, level) = (attach.identity.user, cx.level);
+        let user = attach.identity.user;
+        let level = cx.level;
         if attach.foreground {
             let tell_ms = cx.now.mono_ms + cx.presence_coalesce_ms;
             self.presence.came(user, tell_ms);

@@ -137,7 +137,8 @@ impl<S: ShardStore> Host<S> {
             .tick(&mut self.shards, &mut self.shared, &mut self.dirty);
         self.leadership_transfer
             .go_on(&mut self.shards, &self.shared, &mut self.dirty);
-        let (shards, settings) = (&mut self.shards, &self.shared.settings);
+        let shards = &mut self.shards;
+        let settings = &self.shared.settings;
         self.shared.is_memory_full = self.pressure.measure(shards, settings);
         let waiting = shards.iter().filter(|(_, it)| it.lacks_memory);
         self.dirty.extend(waiting.map(|(id, _)| *id));

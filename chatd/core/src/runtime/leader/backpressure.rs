@@ -85,9 +85,11 @@ impl<S: ShardStore> Leading<'_, S> {
             self.release_writes(shared);
             return self.write(shared, request, None);
         }
-        let (limits, description) = (self.pool_limits(shared), request.describe());
+        let limits = self.pool_limits(shared);
+        let description = request.describe();
         let payer = Payer::of(&request);
-        let (conversation, is_urgent) = (payer.conversation, payer.is_urgent);
+        let conversation = payer.conversation;
+        let is_urgent = payer.is_urgent;
         let Backpressure { apps, holding, .. } = &mut self.leader.backpressure;
         if !apps.contains_key(payer.app) {
             apps.insert(payer.app.to_owned(), App::default());
@@ -134,7 +136,8 @@ impl<S: ShardStore> Leading<'_, S> {
         if shared.now.mono_ms >= self.leader.backpressure.check_ms {
             self.expire_writes(shared);
         }
-        let (limits, state) = (self.pool_limits(shared), &mut *self.state);
+        let limits = self.pool_limits(shared);
+        let state = &mut *self.state;
         let mut rows = |request: &Request, is_group_changing: bool| {
             let rows = remote_rows(state.replica.store(), request);
             // A dry run on the applied rows proves nothing while a join or an unmute is ahead of the write.
@@ -144,7 +147,8 @@ impl<S: ShardStore> Leading<'_, S> {
             (!is_void).then_some(rows)
         };
         let Backpressure { apps, holding, .. } = &mut self.leader.backpressure;
-        let (now_ms, mut released) = (shared.now.mono_ms, Vec::new());
+        let now_ms = shared.now.mono_ms;
+        let mut released = Vec::new();
         holding.retain(|name| {
             let app = apps
                 .get_mut(name)
@@ -162,7 +166,8 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     fn expire_writes(&mut self, shared: &mut Shared) {
-        let (now_ms, grace_ms) = (shared.now.mono_ms, shared.settings.grace_ms);
+        let now_ms = shared.now.mono_ms;
+        let grace_ms = shared.settings.grace_ms;
         self.leader.outbox.expire_charges(now_ms);
         let Backpressure {
             apps,

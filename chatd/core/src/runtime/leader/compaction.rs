@@ -74,7 +74,8 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(());
         };
         let awaits_pause = settings.revision < shared.settings.expiry_needs_revision;
-        let (retention, now) = (Retention::of(settings).paused_if(awaits_pause), shared.now);
+        let retention = Retention::of(settings).paused_if(awaits_pause);
+        let now = shared.now;
         let planner = &mut self.leader.planner;
         let limit_bytes = settings.retention_bytes & !RETENTION_PAUSED;
         let has_share = limit_bytes > 0
@@ -90,7 +91,8 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(());
         }
         shared.layouts_read += 1;
-        let (store, steady_ms) = (self.state.replica.store(), planner.steady_ms(now));
+        let store = self.state.replica.store();
+        let steady_ms = planner.steady_ms(now);
         if planner.awaits_proposal(progress::progress(store)?.number) {
             return Ok(());
         }

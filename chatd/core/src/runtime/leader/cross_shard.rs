@@ -33,8 +33,10 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Sends outbox entries and marks, and the answers to other shards' outboxes.
     pub(crate) fn send_to_other_shards(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
-        let (id, store) = (self.state.id, self.state.replica.store());
-        let (cut, ended) = (&self.leader.cut, self.backup_ended());
+        let id = self.state.id;
+        let store = self.state.replica.store();
+        let cut = &self.leader.cut;
+        let ended = self.backup_ended();
         for (source, applied) in self.leader.outbox.incoming.take_answers() {
             shared.send_to_shard(
                 id,
@@ -43,7 +45,8 @@ impl<S: ShardStore> Leading<'_, S> {
             );
         }
         let read = |destination, after| {
-            let (items, bytes) = (ITEMS_PER_MESSAGE, BYTES_PER_MESSAGE);
+            let items = ITEMS_PER_MESSAGE;
+            let bytes = BYTES_PER_MESSAGE;
             outbox::entries(store, id, destination, after, items, bytes)
         };
         let outgoing = &mut self.leader.outbox.outgoing;
@@ -67,8 +70,10 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Runs the confirmation and resend timers of outboxes and marks.
     pub(super) fn run_outbox_timers(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
-        let (now_ms, settings) = (shared.now.mono_ms, &shared.settings);
-        let (leader, store) = (&mut *self.leader, self.state.replica.store());
+        let now_ms = shared.now.mono_ms;
+        let settings = &shared.settings;
+        let leader = &mut *self.leader;
+        let store = self.state.replica.store();
         let proposals = &mut leader.proposals;
         let confirm = |confirm| proposals.push_own(confirm, Bytes::new());
         shared.counters.outbox_resends += leader.outbox.outgoing.on_time(now_ms, settings, confirm);
@@ -79,11 +84,9 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Proposes all confirmations and queued commands without the usual delays.
     pub(super) fn hurry_outboxes(&mut self, shared: &Shared) {
-        let (outbox, proposals, now_ms) = (
-            &mut self.leader.outbox,
-            &mut self.leader.proposals,
-            shared.now.mono_ms,
-        );
+        let outbox = &mut self.leader.outbox;
+        let proposals = &mut self.leader.proposals;
+        let now_ms = shared.now.mono_ms;
         outbox
             .outgoing
             .confirm(now_ms + shared.settings.confirm_ms, |confirm| {
@@ -148,7 +151,8 @@ impl<S: ShardStore> Leading<'_, S> {
         destination: ShardId,
         applied: OutboxApplied,
     ) {
-        let (now_ms, settings) = (shared.now.mono_ms, &shared.settings);
+        let now_ms = shared.now.mono_ms;
+        let settings = &shared.settings;
         let outgoing = &mut self.leader.outbox.outgoing;
         if let Some(handshake) = outgoing.applied(now_ms, settings, destination, applied) {
             self.leader.proposals.push_own(handshake, Bytes::new());

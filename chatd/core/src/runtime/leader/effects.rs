@@ -81,11 +81,10 @@ impl<S: ShardStore> Leading<'_, S> {
                     effects.events[0].header.sender.key(),
                 )?;
             for event in &effects.events {
-                let (user, seq) = (event.user, event.inbox_seq);
-                let (now_ms, busy) = (
-                    shared.now.mono_ms,
-                    shared.out.too_busy_for(body.content.len()),
-                );
+                let user = event.user;
+                let seq = event.inbox_seq;
+                let now_ms = shared.now.mono_ms;
+                let busy = shared.out.too_busy_for(body.content.len());
                 let delivery = &mut self.leader.delivery;
                 let body = (!needs_masks).then_some(&body);
                 delivery.event(now_ms, busy, user, seq, &event.header, body);

@@ -40,7 +40,8 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Serves the reads that are ready, and starts a ReadIndex round for new ones.
     pub(super) fn read_confirmed(&mut self, shared: &mut Shared) {
-        let (shard, now_ms) = (self.state.id, shared.now.mono_ms);
+        let shard = self.state.id;
+        let now_ms = shared.now.mono_ms;
         let mut reads = self.leader.reads.read_index.take(self.state.applied);
         while let Some(read) = self.leader.reads.sent_copies.release(now_ms) {
             if self.state.replica.is_sole_voter() {

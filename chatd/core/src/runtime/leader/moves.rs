@@ -115,7 +115,8 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Whether the members are as desired and as reported, and none needs a rebuild.
     fn matches(&self, placed: &ShardPlacement) -> bool {
-        let (own, reported) = (self.state.replica.members(), placed.placement());
+        let own = self.state.replica.members();
+        let reported = placed.placement();
         let is_settled = |voter: &PlacedReplica| {
             placed.desired.contains(&voter.node)
                 && reported.voters.contains(voter)
@@ -129,7 +130,8 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Whether this leader has applied an entry that it proposed after it had applied the last change.
     fn pass_barrier(&mut self) -> bool {
-        let (moves, state) = (&mut self.leader.moves, &mut *self.state);
+        let moves = &mut self.leader.moves;
+        let state = &mut *self.state;
         if moves.barrier.is_none()
             && let Some((position, term)) = state.replica.propose(Bytes::new())
         {
@@ -146,7 +148,8 @@ impl<S: ShardStore> Leading<'_, S> {
         desired: &[u64],
         row: &Placement,
     ) {
-        let (moves, replica) = (&mut self.leader.moves, &self.state.replica);
+        let moves = &mut self.leader.moves;
+        let replica = &self.state.replica;
         let is_current =
             |it: &&PlacedReplica| replica.is_current(ReplicaId(it.replica), moves.caught_up_at);
         let is_lost = |it: &&PlacedReplica| {
@@ -190,7 +193,8 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Proposes a membership change. It is small and may be what frees a full disk, so it uses the WAL reserve.
     fn propose_change(&mut self, shared: &mut Shared, change: MemberChange, next: Placement) {
-        let (unix_ms, epoch) = (shared.now.unix_ms, shared.settings.map.epoch);
+        let unix_ms = shared.now.unix_ms;
+        let epoch = shared.settings.map.epoch;
         let mut batch = BatchBuilder::with_rules(self.state.rules(), unix_ms, epoch);
         batch.push(&next.into(), &[]);
         let payload = change.encode(batch.finish());

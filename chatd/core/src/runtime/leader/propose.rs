@@ -97,7 +97,8 @@ impl<S: ShardStore> Leading<'_, S> {
         if self.leader.proposals.is_stalled(shared.now.mono_ms) {
             return shared.refuse_waiter(waiter, stalled());
         }
-        let (throttle, now_ms) = (&self.leader.throttle, shared.now.mono_ms);
+        let throttle = &self.leader.throttle;
+        let now_ms = shared.now.mono_ms;
         // Attaching a session writes little, and refusing it would close the connection.
         if !throttle.is_open(now_ms) && !matches!(waiter, Waiter::Attach(_)) {
             return shared.refuse_waiter(waiter, throttle.refusal(now_ms));
@@ -151,13 +152,12 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Proposes the queued commands, after a flush if one is due.
     pub(crate) fn propose(&mut self, shared: &mut Shared) {
-        let (now, epoch) = (
-            shared.now,
-            self.state
-                .settings
-                .as_ref()
-                .map_or(shared.settings.map.epoch, |it| it.epoch),
-        );
+        let now = shared.now;
+        let epoch = self
+            .state
+            .settings
+            .as_ref()
+            .map_or(shared.settings.map.epoch, |it| it.epoch);
         // A backup's cut takes the place of the next flush, and is as urgent as a full memtable.
         let cut = self.wanted_cut().filter(|_| !shared.finishing);
         let gain = cut.map_or_else(|| self.gain_of_flush(shared), |_| Gain::Memory);
@@ -206,7 +206,8 @@ impl<S: ShardStore> Leading<'_, S> {
     /// A shard without other replicas serves nobody while it replays its log, and a flush is much faster than
     /// that. The smallest shards are left out, because they would write tiny segments.
     fn gain_before_stop(&self, shared: &Shared) -> Gain {
-        let (state, settings) = (&*self.state, &shared.settings);
+        let state = &*self.state;
+        let settings = &shared.settings;
         let least = settings.memory_bytes / REPLAYED_PART / settings.map.len_with_system() as u64;
         let flushes = state.replica.is_only_member()
             && state.flushes.is_idle()

@@ -19,7 +19,8 @@ impl<S: ShardStore> Leading<'_, S> {
         units: i64,
         inboxes: u32,
     ) {
-        let (settings, now) = (&shared.settings, shared.now);
+        let settings = &shared.settings;
+        let now = shared.now;
         let rate_limiter = &mut self.leader.rate_limiter;
         for (what, ms) in rate_limiter.spent(settings, now, user, device, units, inboxes) {
             for of_user in self.leader.delivery.of_user(user) {

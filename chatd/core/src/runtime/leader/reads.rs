@@ -100,7 +100,8 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Starts attaching a session, by loading the rows that its command will read.
     pub(crate) fn prepare(&mut self, shared: &mut Shared, attach: Attach) {
-        let (user, device) = (attach.identity.user, attach.device);
+        let user = attach.identity.user;
+        let device = attach.device;
         let rate_limiter = &mut self.leader.rate_limiter;
         if attach.reattach.is_none()
             && let Err(wait_ms) = rate_limiter.may_begin(&shared.settings, shared.now, user)

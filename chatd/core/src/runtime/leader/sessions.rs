@@ -64,7 +64,8 @@ impl<S: ShardStore> Leading<'_, S> {
         if shared.disk_full || !attach.foreground {
             return self.attach_to_read(shared, attach, cursor);
         }
-        let (session, attachment) = (attach.session, attach.attachment);
+        let session = attach.session;
+        let attachment = attach.attachment;
         let command = self.command_of(&attach);
         let waiter = Waiter::Attach(WaitingAttach { attach, cursor });
         if self
@@ -270,7 +271,8 @@ impl<S: ShardStore> Leading<'_, S> {
         let (features, mut cx) = self.features(shared);
         let started = features.attached(&mut cx, attach);
         self.stop_unless(started);
-        let (acks, now_ms) = (&mut self.leader.sessions.acks, shared.now.mono_ms);
+        let acks = &mut self.leader.sessions.acks;
+        let now_ms = shared.now.mono_ms;
         if gap > cursor {
             acks.pass_gap(now_ms, user, attach.device, gap);
         }
@@ -388,7 +390,9 @@ impl<S: ShardStore> Leading<'_, S> {
         let Some(feed) = self.leader.delivery.feed(session) else {
             return;
         };
-        let (now_ms, user, device) = (shared.now.mono_ms, feed.user, feed.device);
+        let now_ms = shared.now.mono_ms;
+        let user = feed.user;
+        let device = feed.device;
         if !self
             .leader
             .sessions

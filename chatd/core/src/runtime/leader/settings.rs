@@ -173,7 +173,8 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Proposes settings, unless the shard has them already or will have them.
     fn propose_settings(&mut self, new: Settings) {
-        let (applied, proposed) = (&self.state.settings, &self.leader.settings_proposed);
+        let applied = &self.state.settings;
+        let proposed = &self.leader.settings_proposed;
         let mut known = applied.iter().chain(proposed);
         let expected = known.try_fold(new.clone(), |new, known| known.merged(&new));
         if expected.is_some() && self.leader.proposals.push_own(new, Bytes::new()) {

@@ -26,10 +26,8 @@ const MAX_OUTBOX_AGE_MS: u64 = 1_000;
 impl<S: ShardStore> Leading<'_, S> {
     /// Proposes the shard's Split once the node's map has doubled.
     pub(super) fn propose_split(&mut self, shared: &mut Shared) {
-        let (own, of_node) = (
-            self.state.settings.as_ref().map(|it| it.epoch),
-            shared.settings.map.epoch,
-        );
+        let own = self.state.settings.as_ref().map(|it| it.epoch);
+        let of_node = shared.settings.map.epoch;
         let Some(own) = own.filter(|it| *it != of_node) else {
             return;
         };
@@ -42,7 +40,8 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Returns the log index of the entry, or 0 if Raft has refused it.
     fn propose_at_once(&mut self, shared: &mut Shared, command: &Command) -> u64 {
-        let (now, epoch) = (shared.now, shared.settings.map.epoch);
+        let now = shared.now;
+        let epoch = shared.settings.map.epoch;
         if self.leader.proposals.propose_alone(
             self.state,
             command,
@@ -105,7 +104,8 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     fn follow_order(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
-        let (now_ms, is_paused) = (shared.now.mono_ms, self.is_paused(shared));
+        let now_ms = shared.now.mono_ms;
+        let is_paused = self.is_paused(shared);
         let order = SplitOrder {
             epoch: shared.settings.map.epoch,
             ..self.newest_order()
@@ -170,7 +170,8 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     fn coordinate(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
-        let (state, now_ms) = (&mut self.leader.split, shared.now.mono_ms);
+        let state = &mut self.leader.split;
+        let now_ms = shared.now.mono_ms;
         let is_running = shared.split_stage() != Stage::Ended;
         state.due_ms = is_running.then_some(now_ms + PAUSED_INTERVAL_MS);
         // No order may leave while the entry that doubles the map could still commit.

@@ -185,7 +185,8 @@ impl<S: ShardStore> ReplicaState<S> {
         if run.missed_cache() {
             return Ok(None);
         }
-        let (done, writes) = (done?, finish(run, shared));
+        let done = done?;
+        let writes = finish(run, shared);
         let rows = writes.len();
         self.write(entry.0, writes);
         for effects in &effects {
@@ -211,7 +212,9 @@ impl<S: ShardStore> ReplicaState<S> {
         assert!(committed > self.applied, "there is nothing to follow");
         let leads_in = self.replica.is_leader().then(|| self.replica.term());
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(blocks);
-        let (mut last, mut payloads, mut settings) = (self.applied, 0, None);
+        let mut last = self.applied;
+        let mut payloads = 0;
+        let mut settings = None;
         while last < committed && payloads + run.rows() * ROW_BYTES < shared.run_bytes() {
             let entry = self.replica.committed(last + 1);
             if leads_in == Some(entry.term) {
@@ -226,7 +229,8 @@ impl<S: ShardStore> ReplicaState<S> {
                         break;
                     };
                     shared.panic_context.apply(entry.position);
-                    let (before, max_rows) = (run.rows(), shared.settings.step_rows);
+                    let before = run.rows();
+                    let max_rows = shared.settings.step_rows;
                     let done = run.entry(
                         self.id,
                         (entry.position, payload),

@@ -40,7 +40,8 @@ impl<S: ShardStore> Shard<S> {
         if matches!(shared.split_stage(), Stage::Preparing | Stage::Splitting) {
             return true;
         }
-        let (now, log_bytes) = (shared.now, self.state.log_bytes());
+        let now = shared.now;
+        let log_bytes = self.state.log_bytes();
         let (since_ms, bytes) = *self.waits.get_or_insert((now.mono_ms, log_bytes));
         now.mono_ms >= align(since_ms + FOLLOWS_WITHIN_MS)
             || log_bytes >= bytes + FOLLOWS_WITHIN_BYTES
@@ -82,7 +83,9 @@ impl<S: ShardStore> Shard<S> {
                 }
             }
             let entry = self.state.replica.committed(self.state.applied + 1);
-            let (shard, position, term) = (self.state.id, entry.position, entry.term);
+            let shard = self.state.id;
+            let position = entry.position;
+            let term = entry.term;
             shared.panic_context.apply(position);
             let applied = match self.state.apply(shared, &entry, blocks)? {
                 Applied::Not => break,
@@ -168,7 +171,8 @@ impl<S: ShardStore> Shard<S> {
             self.state.applied <= self.committed,
             "it leads by an entry that is not committed"
         );
-        let (shard, term) = (self.state.id, Some(self.state.replica.term()));
+        let shard = self.state.id;
+        let term = Some(self.state.replica.term());
         shared.effects().push(Effect::Led { shard, term });
         self.state.settings = settings::current(self.state.replica.store())?;
         let inbound = self.received_settings.take();

@@ -82,7 +82,8 @@ impl<S: ShardStore> ReplicaState<S> {
             return prefetch.give_up(shared);
         }
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(false);
-        let (mut last, mut payloads) = (self.applied, 0);
+        let mut last = self.applied;
+        let mut payloads = 0;
         // An uncached read counts as a row here, so the rehearsal must reach further than the step.
         let max_rows = 2 * shared.settings.entry_rows();
         while last < prefetch.limit(committed)

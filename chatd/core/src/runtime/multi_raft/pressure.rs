@@ -84,7 +84,9 @@ impl Pressure {
             return false;
         };
         // A leader does not wait for the followers beside it, whose own leaders may be waiting in the same way.
-        let (mut all, mut led, mut waits) = (0, 0, false);
+        let mut all = 0;
+        let mut led = 0;
+        let mut waits = false;
         for is_waiting in [false, true] {
             for shard in shards
                 .values_mut()

@@ -37,7 +37,8 @@ impl<S: ShardStore> Shard<S> {
         let (outbox_entries, outbox_since) =
             leader.map_or((0, None), |leader| leader.outbox.depth());
         let behind_since = leader.and_then(|leader| leader.delivery.slowest_since_ms());
-        let (lags, counts) = (self.lags(), replica.counts());
+        let lags = self.lags();
+        let counts = replica.counts();
         let in_bytes =
             |(node, lag): &(NodeId, u64)| (*node, replica.store().bytes_after(last - lag));
         ShardStatus {

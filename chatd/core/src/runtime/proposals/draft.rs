@@ -35,7 +35,8 @@ impl<'a, S: ShardStore> Draft<'a, S> {
         settings: &HostSettings,
         joins: Vec<Joins>,
     ) -> Self {
-        let (bytes, rows) = (settings.entry_bytes, settings.entry_rows());
+        let bytes = settings.entry_bytes;
+        let rows = settings.entry_rows();
         Self {
             batch,
             taken: Vec::new(),
@@ -97,7 +98,8 @@ impl<'a, S: ShardStore> Draft<'a, S> {
             && let Some(next) = asked.commands.front()
         {
             let Size { bytes, rows } = self.size_with(next);
-            let (is_first, asked_rows) = (self.batch.is_empty(), rows - self.own_rows);
+            let is_first = self.batch.is_empty();
+            let asked_rows = rows - self.own_rows;
             let has_request = self.rows > self.own_rows;
             if !is_first && bytes > self.most.bytes - kept.bytes
                 || has_request && asked_rows > self.most.rows - kept.rows

@@ -213,7 +213,8 @@ impl FairQueue {
         let queue = self.waiting.entry(user).or_default();
         let before = queue.bytes;
         let changed = change(queue);
-        let (after, is_empty) = (queue.bytes, queue.requests.is_empty());
+        let after = queue.bytes;
+        let is_empty = queue.requests.is_empty();
         self.bytes = self.bytes - before + after;
         self.heaviest.remove(&(before, user));
         if is_empty {

@@ -185,7 +185,8 @@ impl UserRateLimiter {
     ) -> Allowance {
         *self.sessions.entry(user).or_default() += 1;
         let account = self.of(settings, now, user);
-        let (all, one) = (user_rate(settings), device_rate(&settings.limits));
+        let all = user_rate(settings);
+        let one = device_rate(&settings.limits);
         let is_known = account.devices.iter().any(|(known, _)| *known == device);
         let pays = match left {
             None => u64::from(cost::HELLO),
@@ -217,7 +218,8 @@ impl UserRateLimiter {
         inboxes: u32,
     ) -> impl Iterator<Item = (Wait, u32)> + use<> {
         let account = self.of(settings, now, user);
-        let (all, one) = (user_rate(settings), device_rate(&settings.limits));
+        let all = user_rate(settings);
+        let one = device_rate(&settings.limits);
         let amount = units.unsigned_abs();
         let bucket = account.device(settings, now, device);
         if units < 0 {

@@ -109,8 +109,10 @@ impl Coordinator {
         topology: &Topology,
         obstacle: Option<&str>,
     ) -> Option<SplitProgress> {
-        let (split, map) = (topology.split_progress(), topology.map());
-        let (stage, attempt) = (split.stage(), split.attempt);
+        let split = topology.split_progress();
+        let map = topology.map();
+        let stage = split.stage();
+        let attempt = split.attempt;
         let elapsed_ms = now_ms - std::mem::replace(&mut self.advanced_ms, now_ms);
         if other_work(topology, obstacle).is_some() {
             self.since_ms += elapsed_ms;
@@ -200,10 +202,8 @@ impl Coordinator {
         if now_ms < self.retry_ms {
             return None;
         }
-        let (split, mut tally) = (
-            topology.split_progress(),
-            self.count_replicas(now_ms, topology),
-        );
+        let split = topology.split_progress();
+        let mut tally = self.count_replicas(now_ms, topology);
         tally.missing = other_work(topology, obstacle)
             .or(tally.missing)
             .or_else(|| self.shortage(topology))
@@ -243,7 +243,8 @@ impl Coordinator {
         topology: &Topology,
         obstacle: Option<&str>,
     ) -> Option<SplitProgress> {
-        let (split, mut tally) = (topology.split_progress(), Tally::default());
+        let split = topology.split_progress();
+        let mut tally = Tally::default();
         if let Some(reason) =
             other_work(topology, obstacle).or_else(|| self.retention_objection(topology))
         {
@@ -355,7 +356,8 @@ impl Coordinator {
     }
 
     fn count_children(&self, topology: &Topology) -> Tally {
-        let (map, mut tally) = (topology.map(), Tally::default());
+        let map = topology.map();
+        let mut tally = Tally::default();
         for child in map.shards().skip(map.len() / 2) {
             let serves = self
                 .shards
@@ -370,7 +372,8 @@ impl Coordinator {
 
     /// Counts the voters that have finished the stage. Before a doubling, each also needs an empty child replica.
     fn count_replicas(&self, now_ms: u64, topology: &Topology) -> Tally {
-        let (count, mut tally) = (topology.map().count(), Tally::default());
+        let count = topology.map().count();
+        let mut tally = Tally::default();
         let is_trimming = topology.split_stage() == Stage::Trimming;
         for (shard, placed) in topology.numbered_shards().skip(1) {
             for voter in &placed.reported.voters {

@@ -170,7 +170,8 @@ pub fn decode(payload: &Bytes) -> Result<Batch, BatchError> {
     let format = *payload.first().ok_or(cut.clone())?;
     let rules = Rules::of(format).ok_or(BatchError::Format(format))?;
     let ts_ms = u64::from(word(1)?) << 32 | u64::from(word(5)?);
-    let (epoch, count) = (word(9)?, word(13)? as usize);
+    let epoch = word(9)?;
+    let count = word(13)? as usize;
     if count > MAX_COMMANDS {
         return Err(BatchError::Damaged("too many commands"));
     }
@@ -180,8 +181,10 @@ pub fn decode(payload: &Bytes) -> Result<Batch, BatchError> {
         let head = payload
             .get(at..at + COMMAND_HEADER_BYTES)
             .ok_or(cut.clone())?;
-        let (kind, flags) = (head[0], head[1]);
-        let (meta_len, body_len) = (word(at + 2)? as usize, word(at + 6)? as usize);
+        let kind = head[0];
+        let flags = head[1];
+        let meta_len = word(at + 2)? as usize;
+        let body_len = word(at + 6)? as usize;
         let meta_at = at + COMMAND_HEADER_BYTES;
         let body_at = meta_at + meta_len;
         let end = body_at + body_len;

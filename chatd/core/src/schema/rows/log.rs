@@ -85,7 +85,8 @@ impl Target {
 
     /// The reactions of the first `limit` users.
     pub(crate) fn all_reactions(&self, limit: usize) -> Range {
-        let (from, to) = (UserId(0), UserId(u64::MAX));
+        let from = UserId(0);
+        let to = UserId(u64::MAX);
         keys::headers(self.reactions_key(from), self.reactions_key(to), limit)
     }
 

@@ -85,7 +85,8 @@ pub(crate) fn join(ranges: &mut Vec<Ids>) {
     while let Some(at) = (1..ranges.len()).min_by_key(|at| gap(ranges, *at))
         && (gap(ranges, at) <= 0 || ranges.len() > MAX_RANGES)
     {
-        let (later, earlier) = (ranges.remove(at), &mut ranges[at - 1]);
+        let later = ranges.remove(at);
+        let earlier = &mut ranges[at - 1];
         earlier.last = earlier.last.max(later.last);
         earlier.deletions = earlier.deletions.max(later.deletions);
     }

@@ -138,7 +138,8 @@ pub(crate) fn was_member_at(
 /// The former members who have a mark in the group. Nothing else is left of a departure from before feature level 4
 /// once its row has expired.
 pub(crate) fn infer_from_marks(shard: &View<'_>, row: &group::Group) -> Stepped<Vec<UserId>> {
-    let (group, limit) = (GroupId(row.group), MAX_DEPARTURES + row.members as usize);
+    let group = GroupId(row.group);
+    let limit = MAX_DEPARTURES + row.members as usize;
     let mut users = Vec::new();
     for (key, _) in shard.range(&keys::all(group.key(), family::MEMBER_MARK, &[], limit))? {
         let user = owner_of(key.number(0));

@@ -30,10 +30,8 @@ pub(crate) fn record(
     msg_id: MsgId,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let (own, names_hiders) = (
-        hiding_key(shard, group, user, msg_id)?,
-        shard.context.rules.names_hiders(),
-    );
+    let own = hiding_key(shard, group, user, msg_id)?;
+    let names_hiders = shard.context.rules.names_hiders();
     let is_named = names_hiders
         && shard
             .load(&group_key(group))?

@@ -20,7 +20,8 @@ pub(crate) const fn is_message(header: &Header) -> bool {
 /// The number of the event with the target's id, if its log still has it.
 pub(crate) fn find_seq(rows: &impl Values, target: &Target) -> Result<Option<u64>, Unreadable> {
     let posting = |key| Ok(rows.header(&key)?.map(|it| keys::word(&it, 0)));
-    let (conversation, msg_id) = (target.conversation, target.msg_id);
+    let conversation = target.conversation;
+    let msg_id = target.msg_id;
     match target.log {
         Log::Inbox(inbox) => {
             match posting(keys::posting(inbox, family::INCOMING, conversation, msg_id))? {
@@ -58,7 +59,8 @@ pub(crate) fn first_seq_from(
     end: u64,
     id: MsgId,
 ) -> Result<u64, Unreadable> {
-    let (mut low, mut high) = (1, end);
+    let mut low = 1;
+    let mut high = end;
     while low < high {
         let middle = low + (high - low) / 2;
         // Retention removes the oldest rows, so a missing row is older than any that remains.

@@ -107,7 +107,8 @@ pub(crate) fn receipts_since(
     rows.iter()
         .map(|(key, row)| {
             let of: MarkOf = keys::decode(key, row)?;
-            let (conversation, reader) = (ConversationId(of.conversation), UserId(of.user));
+            let conversation = ConversationId(of.conversation);
+            let reader = UserId(of.user);
             let mark_key = marks::mark_key(inbox, conversation, reader);
             let mark: Mark = store.load(&mark_key)?.unwrap_or_default();
             let to = key.number(0);

@@ -69,7 +69,8 @@ pub(crate) fn has_had(
     user: UserId,
     message: &Header,
 ) -> Stepped<bool> {
-    let (member, seq) = (&access.member, message.group_seq);
+    let member = &access.member;
+    let seq = message.group_seq;
     Ok(
         access.check_member().is_ok() && (seq >= member.joined_seq || member.sees_earlier)
             || departures::was_member(shard, access.id, user, seq)?,
@@ -90,7 +91,9 @@ pub(crate) fn search_log(
         return Ok(None);
     }
     let group = GroupId(row.group);
-    let (mut low, mut high, mut step) = (first_seq, newest_seq, 0_u64);
+    let mut low = first_seq;
+    let mut high = newest_seq;
+    let mut step = 0_u64;
     while low <= high {
         let seq = high - step.min((high - low) / 2);
         step = step.saturating_mul(2).max(1);

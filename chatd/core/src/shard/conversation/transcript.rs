@@ -52,7 +52,8 @@ impl<'a, S: ReadRows> Transcript<'a, S> {
 
     /// A group at its home.
     pub(crate) fn of_group(rows: &'a S, access: &GroupAccess, user: UserId) -> Self {
-        let (group, join) = (access.id, Join::of(access));
+        let group = access.id;
+        let join = Join::of(access);
         Self {
             rows,
             log: Log::Group(group),

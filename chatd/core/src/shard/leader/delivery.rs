@@ -333,13 +333,15 @@ impl Delivery {
                 .expect("who wants a page is attached");
             let limit = (feed.credits as usize).min(EVENT_BATCH);
             if feed.cursor < feed.head && limit > 0 {
-                let (user, after) = (feed.user, feed.cursor);
+                let user = feed.user;
+                let after = feed.cursor;
                 return Some((session, Wanted::Events { user, after, limit }));
             }
             if feed.cursor < feed.head {
                 fall_behind(&mut self.slow, session, feed, now_ms);
             } else if feed.marks_sent < feed.marks_head && feed.credits > 0 {
-                let (user, after) = (feed.user, feed.marks_sent);
+                let user = feed.user;
+                let after = feed.marks_sent;
                 return Some((session, Wanted::Receipts { user, after }));
             }
             self.wanting.remove(&session);

@@ -18,10 +18,8 @@ pub(super) fn lost(topology: &Topology, statuses: &PeerStatuses) -> Option<Findi
         let voters = &shard.reported.voters;
         2 * voters.iter().filter(answers).count() <= voters.len()
     };
-    let (lost, all) = (
-        topology.shards.iter().filter(is_lost).count(),
-        topology.shards.len(),
-    );
+    let lost = topology.shards.iter().filter(is_lost).count();
+    let all = topology.shards.len();
     let found =
         format!("{lost} of {all} shards have no quorum among the nodes that answer this one");
     let advice = "ask a second node, because this one may be isolated. Bring back nodes with their data \

@@ -69,7 +69,8 @@ impl Port {
             address,
         };
         if let Some(tls) = &self.tls {
-            let (mut first, by) = ([0], Instant::now() + HEAD_TIMEOUT);
+            let mut first = [0];
+            let by = Instant::now() + HEAD_TIMEOUT;
             timeout_at(by, stream.peek(&mut first)).await??;
             if first == [TLS_HANDSHAKE] {
                 let stream = timeout_at(by, tls.accept(stream)).await??;

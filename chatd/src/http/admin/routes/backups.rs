@@ -91,7 +91,8 @@ pub(super) async fn create_backup(
 pub(super) async fn backup_status(
     State(admin): State<Arc<Admin>>,
 ) -> Result<Json<BackupReport>, ApiError> {
-    let (caller, ownership) = (caller(&admin)?, &admin.parts.ownership);
+    let caller = caller(&admin)?;
+    let ownership = &admin.parts.ownership;
     let standing = ownership.refresh(&caller).await.map_err(refused)?;
     let jobs = backup_jobs::read(&caller).await.map_err(refused)?;
     let mut report = BackupReport::default();
@@ -318,7 +319,8 @@ fn job(kind: JobKind, backup: String) -> backup::BackupJob {
 }
 
 async fn begin(admin: &Admin, mut job: backup::BackupJob) -> Result<Json<BackupJob>, ApiError> {
-    let (caller, ownership) = (caller(admin)?, &admin.parts.ownership);
+    let caller = caller(admin)?;
+    let ownership = &admin.parts.ownership;
     ownership.refresh(&caller).await.map_err(refused)?;
     if read(ownership.is_read_only(ownership.backups.as_ref(), &caller)).await? {
         return Err(conflict(READ_ONLY.into()));

@@ -47,7 +47,8 @@ pub(super) async fn overview(State(admin): State<Arc<Admin>>) -> Result<Json<Ove
     let members = record.as_ref().map(|it| it.members()).unwrap_or_default();
     let is_cut = peer::note_partitions(&mut peer_statuses, &members);
     let at_best = is_cut.then_some(Health::Degraded);
-    let (topology, map) = (record.as_ref().map(|it| it.topology()), shards.map());
+    let topology = record.as_ref().map(|it| it.topology());
+    let map = shards.map();
     let groups = groups(topology.as_deref(), &status.node, &map, &peer_statuses);
     let linked = shards.peers().linked();
     let member = |(node, member): &(NodeId, Member)| {

@@ -20,7 +20,8 @@ pub(super) async fn can_stop(State(admin): State<Arc<Admin>>) -> Json<CanStop> {
             let mut peer_statuses = admin.fresh_peer_statuses().await;
             peer_statuses.insert(status.node.clone(), Ok(shards.summary(&status)));
             let topology = admin.membership().map(|it| it.topology());
-            let (own, map) = (&status.node, shards.map());
+            let own = &status.node;
+            let map = shards.map();
             let groups = groups(topology.as_deref(), own, &map, &peer_statuses);
             let members = admin.membership().map(|it| it.members());
             let address = |node: &str| {

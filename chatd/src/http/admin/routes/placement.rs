@@ -76,7 +76,8 @@ pub(super) async fn set_placement(State(admin): State<Arc<Admin>>, body: Bytes) 
         if !named.insert(placement.shard) {
             return Err(invalid(format!("shard {} appears twice", placement.shard)));
         }
-        let (shard, nodes) = (placement.shard.into(), node_ids(&placement.desired)?);
+        let shard = placement.shard.into();
+        let nodes = node_ids(&placement.desired)?;
         change.desired.push(Desired { shard, nodes });
     }
     commit(&admin, Checks::default(), |_, _| change.clone()).await
@@ -219,7 +220,8 @@ async fn commit(
         // An empty change returns the committed topology, which the cache may not have yet.
         let (before, survey) =
             tokio::join!(handle.change(TopologyChange::default()), survey(admin));
-        let (before, survey) = (before?, survey?);
+        let before = before?;
+        let survey = survey?;
         let change = change(&before, &survey.shard_bytes(&before));
         let mut after = Arc::new(before.apply(&change)?);
         survey.check_targets(&before, &after, checks.min_free_percent)?;

@@ -83,7 +83,8 @@ pub(super) async fn metrics(State(admin): State<Arc<Admin>>) -> impl IntoRespons
             .await
             .expect("measuring the storage does not panic");
     }
-    let (parts, metrics) = (&admin.parts, &admin.parts.metrics);
+    let parts = &admin.parts;
+    let metrics = &admin.parts.metrics;
     let passes = |probe| {
         status
             .as_ref()

@@ -45,7 +45,8 @@ pub(super) async fn set_ranking(
     body: Bytes,
 ) -> Result<Json<AppRanking>, ApiError> {
     let request: RankingRequest = parse(&body, r#"{"app": "shop", "mode": "shadow"}"#)?;
-    let (app, pause_ms) = (&request.app, request.pause_ms);
+    let app = &request.app;
+    let pause_ms = request.pause_ms;
     check_name("app", app).map_err(error)?;
     let mode = match request.mode {
         RankingMode::Off => chatd_core::schema::command::ranking::RankingMode::Off,

@@ -164,7 +164,8 @@ fn parse(body: &[u8]) -> Result<RetentionRequest, String> {
 /// change only reads them.
 async fn commit(admin: &Admin, change: SettingsChange) -> Result<(Retention, bool), ApiError> {
     let settings = admin.change_settings(change).await?;
-    let (age_ms, bytes) = (settings.retention_age_ms, settings.retention_bytes);
+    let age_ms = settings.retention_age_ms;
+    let bytes = settings.retention_bytes;
     let limits = Retention {
         age_ms: age_ms & !RETENTION_PAUSED,
         size_bytes: bytes & !RETENTION_PAUSED,

@@ -36,7 +36,8 @@ pub(super) struct GroupImport<'a> {
 impl GroupImport<'_> {
     pub(super) async fn run(&self) -> Result<Json<Group>, Error> {
         let mut state = self.find_or_create().await?;
-        let (mut changes, mut gives_more) = (Vec::new(), false);
+        let mut changes = Vec::new();
+        let mut gives_more = false;
         if let Some(range) = self.source.replace.as_ref().filter(|_| state.duplicate) {
             let members = self.read_members(state.group, range).await?;
             (changes, gives_more) = self.plan_replacement(&state, &members);
@@ -73,7 +74,8 @@ impl GroupImport<'_> {
 
     /// Finds an existing group by its creator or its time of creation. A group that matches neither belongs to another source.
     async fn find_or_create(&self) -> Result<frame::GroupState, Refusal> {
-        let (context, source) = (self.context, &self.source);
+        let context = self.context;
+        let source = &self.source;
         let group = GroupId::of_external(&context.app, &source.external_id).0;
         let create = || Body::GroupCreate(self.create.clone());
         let mut found = self
@@ -101,7 +103,8 @@ impl GroupImport<'_> {
 
     /// The existing group, if it was created at the same time as the source's and shares a member with it.
     async fn find_by_creation(&self, group: u64) -> Result<Option<frame::GroupState>, Refusal> {
-        let (context, source) = (self.context, &self.source);
+        let context = self.context;
+        let source = &self.source;
         if !source.match_created_ms
             || !existing::is_created_at(context, group, source.created_ms).await?
         {
@@ -164,7 +167,8 @@ impl GroupImport<'_> {
         state: &frame::GroupState,
         members: &[frame::Member],
     ) -> (Vec<Body>, bool) {
-        let (group, source) = (state.group, &self.source);
+        let group = state.group;
+        let source = &self.source;
         let current = state.permissions.unwrap_or(DEFAULTS);
         let mut wanted = self.create.permissions.unwrap_or_default();
         wanted.open = Some(wanted.open());
@@ -224,7 +228,8 @@ impl GroupImport<'_> {
         group: u64,
         range: &ImportedRange,
     ) -> Result<Vec<frame::Member>, Refusal> {
-        let (mut members, mut cursor) = (Vec::new(), Bytes::new());
+        let mut members = Vec::new();
+        let mut cursor = Bytes::new();
         loop {
             let read = GroupRead::Members {
                 cursor,
@@ -272,7 +277,8 @@ impl GroupImport<'_> {
         change: Body,
         data: GroupData,
     ) -> Result<frame::GroupState, Refusal> {
-        let (caller, salt) = (&self.context.api.caller, rand::random());
+        let caller = &self.context.api.caller;
+        let salt = rand::random();
         let map = caller.shards.map();
         let actor = self.context.actor(actor, &map);
         let answer = caller.frame(|origin| {

@@ -40,9 +40,12 @@ impl Repository {
         let mut erased: BTreeSet<_> = erasures
             .filter_map(|it| it.user_since(of.created_ms))
             .collect();
-        let (mut lists, bytes, mut count) = (of.lists(Kind::Media), of.media_bytes(), 0);
+        let mut lists = of.lists(Kind::Media);
+        let bytes = of.media_bytes();
+        let mut count = 0;
         tracing::info!(bytes, "restoring the media files");
-        let (progress, budget) = (Progress::new(&of.id, bytes), &Budget::new());
+        let progress = Progress::new(&of.id, bytes);
+        let budget = &Budget::new();
         // Every node does this before it serves. In different orders they share the work.
         lists.shuffle(&mut rand::rng());
         let (mut restored, running) = match rows {
@@ -142,12 +145,14 @@ impl Repository {
         file: &File,
         storage: &Objects,
     ) -> Result<bool> {
-        let (store, path) = (storage.store(), storage_path(file));
+        let store = storage.store();
+        let path = storage_path(file);
         let explain = |error| storage.explain(&error);
         // An encrypted backup accepts only authenticated copies.
         let mut layouts = self.layouts(&list.layout);
         layouts.retain(|it| it.key.is_some() || list.layout.key.is_none());
-        let (layouts, shards) = (&layouts, &possible_shards(list, map.clone(), file)?);
+        let layouts = &layouts;
+        let shards = &possible_shards(list, map.clone(), file)?;
         let piece = |number| async move {
             for shard in shards {
                 if let Some(content) = self.any_copy(layouts, *shard, file, number).await? {

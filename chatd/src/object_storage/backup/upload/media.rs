@@ -123,7 +123,9 @@ impl<'a> MediaUpload<'a> {
             })
             .buffered(REQUESTS);
         let is_format_1 = self.upload.plan.layout.is_format_1;
-        let (mut list, mut missing, mut reported) = (Vec::new(), 0_u64, Instant::now());
+        let mut list = Vec::new();
+        let mut missing = 0_u64;
+        let mut reported = Instant::now();
         while let Some((uploaded, file)) = uploads.try_next().await? {
             if let Some(bytes) = uploaded {
                 progress.done_bytes += file.stored_bytes();
@@ -225,7 +227,8 @@ impl<'a> MediaUpload<'a> {
 
     /// Reads the content of a piece. A file with another size than its row's counts as lost.
     async fn read(&self, file: &File, piece: &Piece) -> Result<Option<Vec<u8>>> {
-        let (store, path) = (self.storage.store(), storage_path(file));
+        let store = self.storage.store();
+        let path = storage_path(file);
         let start = piece.at.offset.saturating_sub(HEADER_BYTES);
         let range = start..piece.at.offset + piece.bytes - HEADER_BYTES;
         let options = GetOptions::new().with_range((!range.is_empty()).then_some(range));

@@ -75,7 +75,8 @@ impl Alerts {
     }
 
     pub(super) async fn of(&self, caller: &Caller, item: &Item) -> Alert {
-        let (event, user) = (&item.event, UserId(item.event.recipient));
+        let event = &item.event;
+        let user = UserId(item.event.recipient);
         let badge = caller.call_home(user.key(), Call::Peek(Query::Badge { user }));
         let (sender, group, badge) = tokio::join!(
             self.name(caller, &item.app, event.sender),
@@ -114,10 +115,8 @@ impl Alerts {
             return None;
         }
         let name = {
-            let (now_ms, mut names) = (
-                clock::mono_ms(),
-                self.names.lock().unwrap_or_else(PoisonError::into_inner),
-            );
+            let now_ms = clock::mono_ms();
+            let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
             if now_ms.saturating_sub(names.0) >= NAMES_KEPT_MS {
                 *names = (now_ms, HashMap::new());
             }

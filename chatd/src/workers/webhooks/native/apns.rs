@@ -117,19 +117,15 @@ impl Apns {
             ("apns-expiration", (now_s + TTL_SECONDS).to_string()),
             ("apns-collapse-id", alert.collapse_id()),
         ];
-        let (url, body) = (
-            format!("{}/3/device/{device}", self.url),
-            payload(alert).to_string(),
-        );
+        let url = format!("{}/3/device/{device}", self.url);
+        let body = payload(alert).to_string();
         let response = match self.client.post(&url, headers, body.into_bytes()).await {
             Ok(response) => response,
             Err(error) => return Sent::unreachable(error),
         };
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        let (status, reason) = (
-            response.status.as_u16(),
-            error_name(&body["reason"]).unwrap_or_default(),
-        );
+        let status = response.status.as_u16();
+        let reason = error_name(&body["reason"]).unwrap_or_default();
         let failed = Pushed::Failed(response.retry_after_ms);
         let (pushed, advice) = match (status, reason) {
             (200, _) => (Pushed::Accepted, None),

@@ -124,7 +124,8 @@ impl Fcm {
 
     /// Exchanges a signed assertion for an access token and its lifetime in seconds (RFC 7523).
     async fn ask_for_token(&self) -> Result<(String, u64), (u16, String)> {
-        let (account, now_s) = (&self.account, clock::now().unix_ms / 1000);
+        let account = &self.account;
+        let now_s = clock::now().unix_ms / 1000;
         let mut header = json!({"alg": "RS256", "typ": "JWT"});
         if let Some(id) = &account.private_key_id {
             header["kid"] = json!(id);
@@ -154,10 +155,8 @@ impl Fcm {
             .post(&account.token_uri, headers, form.into_bytes())
             .await
             .map_err(|error| (0, error))?;
-        let (status, body) = (
-            response.status.as_u16(),
-            serde_json::from_slice::<Value>(&response.body).unwrap_or_default(),
-        );
+        let status = response.status.as_u16();
+        let body = serde_json::from_slice::<Value>(&response.body).unwrap_or_default();
         match body["access_token"].as_str().filter(|_| status == 200) {
             Some(token) => Ok((
                 token.to_owned(),
@@ -221,11 +220,9 @@ impl Fcm {
         let reason = details
             .find_map(|it| error_name(&it["errorCode"]))
             .or(error_name(&body["error"]["status"]));
-        let (status, reason, wait_ms) = (
-            response.status.as_u16(),
-            reason.unwrap_or_default(),
-            response.retry_after_ms,
-        );
+        let status = response.status.as_u16();
+        let reason = reason.unwrap_or_default();
+        let wait_ms = response.retry_after_ms;
         let (pushed, advice) = match (status, reason) {
             (200, _) => (Pushed::Accepted, None),
             (_, "UNREGISTERED") => (Pushed::Gone, None),
