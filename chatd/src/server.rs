@@ -195,7 +195,9 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         node: format!("{:016x}", data.node.0),
         level: Arc::clone(&data.level),
         watchdog: Arc::clone(&watchdog),
-        last_panic: crash_reporter.last().map(last_panic),
+        last_panic: crash_reporter
+            .last()
+            .map(|(reason, unix_ms)| last_panic(reason, unix_ms)),
         sessions: Arc::clone(&sessions),
         admission: Arc::clone(&admission),
         authenticator: Arc::clone(&authenticator),
@@ -220,7 +222,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     }
     let entered = cluster::enter(settings, &data, &watchdog).await?;
     let membership = entered.as_ref().map(|it| Arc::clone(&it.membership));
-    let Some(bound) = when_named(entered.as_ref(), &admin, stop, bound, bind).await? else {
+    let Some(bound) = await_membership(entered.as_ref(), &admin, stop, bound, bind).await? else {
         return Ok(None);
     };
     let panicked = crash_reporter.down();
@@ -285,7 +287,7 @@ async fn bind_admin(settings: &Settings) -> Result<tokio::net::TcpListener> {
 
 /// Returns the client sockets once the node is standalone or a member, or `None` if it is stopped
 /// first. Bootstrap may take days, so the sockets are closed meanwhile and clients fail over at once.
-async fn when_named(
+async fn await_membership(
     entered: Option<&cluster::Entered>,
     admin: &Admin,
     stop: &mut Stop,
@@ -351,7 +353,7 @@ struct ListenerParts {
     watchdog: Arc<Watchdog>,
 }
 
-fn last_panic((reason, unix_ms): (String, u64)) -> LastPanic {
+fn last_panic(reason: String, unix_ms: u64) -> LastPanic {
     tracing::warn!(
         reason,
         unix_ms,

@@ -91,10 +91,10 @@ impl Shards {
             return Err(to);
         }
         match self.shared.peers.forward(&mailbox.asked, to) {
-            Forwarded::Here(to) => return self.submit_here(to),
-            Forwarded::There => {}
+            Forwarded::Local(to) => return self.submit_here(to),
+            Forwarded::Sent => {}
             Forwarded::Full(to) => return Err(to),
-            Forwarded::Not(node, shard) => {
+            Forwarded::NoLeader(node, shard) => {
                 let not_led = ToSession::NotLed(shard);
                 self.shared.tell_own(node, mailbox.session(), not_led);
             }
@@ -182,7 +182,7 @@ impl Shards {
     }
 
     /// Sets whether this node declines leadership because of its clock or a partial partition.
-    pub fn better_not_lead(&self, better_not: bool) {
+    pub fn set_declines_leadership(&self, better_not: bool) {
         self.change_standby(|standby| standby.unfit = better_not);
     }
 

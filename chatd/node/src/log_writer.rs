@@ -2,7 +2,7 @@
 //! workers, and manages WAL space.
 //!
 //! The driver [takes](LogWriter::take) the queued messages, [commits](LogWriter::commit), delivers the
-//! outputs, and only then runs [housekeeping](LogWriter::look_after). Housekeeping may block on the disk,
+//! outputs, and only then runs [housekeeping](LogWriter::run_housekeeping). Housekeeping may block on the disk,
 //! so no answer must wait behind it. There is no batching timer: a batch grows with the load and shrinks
 //! with the speed of the disk.
 
@@ -157,7 +157,7 @@ impl LogWriter {
                     .take_created(shard, name, self.log.next_replica());
             }
             ToLog::Retire(key) => self.round.take_retired(key),
-            ToLog::Stuck(key) => self.is_stuck(key),
+            ToLog::Stuck(key) => self.mark_stuck(key),
             ToLog::Resumed(key) => {
                 // The worker may not know yet that a WAL rewrite has found corrupt entries.
                 if self.log.replica(key).is_some_and(|it| it.damage.is_none()) {
@@ -222,7 +222,7 @@ impl LogWriter {
         false
     }
 
-    fn is_stuck(&mut self, key: ReplicaKey) {
+    fn mark_stuck(&mut self, key: ReplicaKey) {
         if !self.stuck.contains(&key) {
             self.stuck.push(key);
         }
@@ -327,7 +327,11 @@ impl LogWriter {
     ///
     /// # Errors
     /// As [`LogWriter::commit`].
-    pub fn look_after(&mut self, now_ms: u64, out: &mut Vec<FromLog>) -> Result<(), LogError> {
+    pub fn run_housekeeping(
+        &mut self,
+        now_ms: u64,
+        out: &mut Vec<FromLog>,
+    ) -> Result<(), LogError> {
         let may_reclaim = std::mem::take(&mut self.may_reclaim);
         if may_reclaim {
             self.reclaim()?;
@@ -523,7 +527,7 @@ impl LogWriter {
                 // A replica that only lacked a leader is still running. It must learn this before any
                 // notification about records that were not written for it.
                 for key in copied.damaged {
-                    self.is_stuck(key);
+                    self.mark_stuck(key);
                     let shard = ShardId(key.shard);
                     let reason = "its entries in the WAL are corrupt".into();
                     let stop = ToHost::CannotFlush { shard, reason };

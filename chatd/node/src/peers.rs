@@ -79,7 +79,7 @@ struct Leader {
 #[derive(Default)]
 struct Link {
     /// How often the link has broken. A connection that began before the last break must end.
-    broke: u64,
+    generation: u64,
     /// Whether the outbound connection is up.
     writes: bool,
     /// Whether the inbound connection is up.
@@ -110,7 +110,7 @@ pub enum Way {
 pub struct Connection {
     node: NodeId,
     way: Way,
-    broke: u64,
+    generation: u64,
     level: Level,
 }
 
@@ -126,14 +126,14 @@ pub struct Negotiated {
 /// The result of routing a session's request.
 pub enum Forwarded {
     /// It is for a shard of this node.
-    Here(ToShard),
+    Local(ToShard),
     /// Another node is asked.
-    There,
+    Sent,
     /// The queue to that node is full, so the request is returned.
     Full(ToShard),
     /// The leader is not connected, or the node that was last asked no longer leads. The session must be
     /// [told](Peers::told) that the shard has no leader.
-    Not(NodeId, ShardId),
+    NoLeader(NodeId, ShardId),
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -460,13 +460,13 @@ impl Peers {
         let links = self.links.load();
         let idle = links.values().filter_map(|link| {
             let mut locked = lock(link);
-            Some((link, locked.broke, locked.waker.take()?))
+            Some((link, locked.generation, locked.waker.take()?))
         });
         let idle: Vec<_> = idle.collect();
         speak();
-        for (link, broke, waker) in idle {
+        for (link, generation, waker) in idle {
             let mut link = lock(link);
-            if link.broke == broke && link.waiting.bytes() == 0 {
+            if link.generation == generation && link.waiting.bytes() == 0 {
                 link.waker.get_or_insert(waker);
             } else {
                 drop(link);
@@ -479,7 +479,7 @@ impl Peers {
     #[must_use]
     pub fn forward(&self, asked: &InFlightRequests, mut to: ToShard) -> Forwarded {
         if self.is_standalone {
-            return Forwarded::Here(to);
+            return Forwarded::Local(to);
         }
         let shard = to.shard;
         if let Request::Detach { .. } = to.request {
@@ -488,17 +488,17 @@ impl Peers {
             if let Some(node) = asked.forget(shard) {
                 self.send_to_node(node, &ToNode::Request(to.clone()));
             }
-            return Forwarded::Here(to);
+            return Forwarded::Local(to);
         }
         let leader = self.leader_elsewhere(shard);
         // Otherwise the session's requests at the old leader would be forgotten before it learns of the
         // change.
         if let Some(before) = asked.at(shard).filter(|node| Some(*node) != leader) {
-            return Forwarded::Not(before, shard);
+            return Forwarded::NoLeader(before, shard);
         }
         let Some(node) = leader else {
             asked.here(shard);
-            return Forwarded::Here(to);
+            return Forwarded::Local(to);
         };
         // Record this before sending, because the link may break right afterwards.
         asked.note(shard, node);
@@ -506,9 +506,9 @@ impl Peers {
             to.request.strip_for_protocol_6();
         }
         match ToNode::Request(to) {
-            message if self.send_to_node(node, &message) => Forwarded::There,
+            message if self.send_to_node(node, &message) => Forwarded::Sent,
             ToNode::Request(to) if self.is_there(node) => Forwarded::Full(to),
-            _ => Forwarded::Not(node, shard),
+            _ => Forwarded::NoLeader(node, shard),
         }
     }
 
@@ -568,7 +568,7 @@ impl Peers {
             return Connection {
                 node,
                 way,
-                broke: u64::MAX,
+                generation: u64::MAX,
                 level,
             };
         };
@@ -580,7 +580,7 @@ impl Peers {
             protocol
         };
         *link.way(way) = true;
-        let broke = link.broke;
+        let generation = link.generation;
         let is_whole = link.is_whole();
         drop(link);
         if is_whole {
@@ -594,7 +594,7 @@ impl Peers {
         Connection {
             node,
             way,
-            broke,
+            generation,
             level,
         }
     }
@@ -607,7 +607,7 @@ impl Peers {
             return true;
         };
         let mut link = lock(&link);
-        if link.broke != connection.broke {
+        if link.generation != connection.generation {
             return false;
         }
         if link.is_whole() {
@@ -625,7 +625,7 @@ impl Peers {
     #[must_use]
     pub fn is_over(&self, connection: Connection) -> bool {
         let link = self.link(connection.node);
-        link.is_none_or(|link| lock(&link).broke != connection.broke)
+        link.is_none_or(|link| lock(&link).generation != connection.generation)
     }
 
     /// The next frame for a connection, which [`Incoming`] reads. `None` if it has to end: its link has
@@ -638,7 +638,10 @@ impl Peers {
         let mut link = lock(link);
         // The level rises before anything in a new format is queued, and the lock orders the two.
         let is_outdated = connection.level < self.level();
-        if link.broke != connection.broke || is_outdated || budget::is_exceeded(&link.waiting) {
+        if link.generation != connection.generation
+            || is_outdated
+            || budget::is_exceeded(&link.waiting)
+        {
             return Poll::Ready(None);
         }
         let Some(frame) = link.waiting.frame() else {
@@ -654,7 +657,7 @@ impl Link {
     fn reset(&mut self) -> Option<Waker> {
         let waker = self.waker.take();
         *self = Self {
-            broke: self.broke + 1,
+            generation: self.generation + 1,
             clients: std::mem::take(&mut self.clients),
             ..Self::default()
         };

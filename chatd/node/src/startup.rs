@@ -607,7 +607,7 @@ fn open_shard(
     let votes = |voter: &PlacedReplica| voter.replica == identity.id.0;
     let is_only_member = matches!(&identity.voters[..], [sole] if votes(sole)) && !has_learners;
     if config.initial_voters.is_none() && (!is_only_member || changes_members(&shard)) {
-        return Ok(Err(settings::VOTES_ELSEWHERE.to_owned()));
+        return Ok(Err(settings::MISSING_CLUSTER_CONFIGURATION.to_owned()));
     }
     Ok(Ok((identity, shard)))
 }

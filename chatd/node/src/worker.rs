@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::base::time::Now;
 use chatd_core::replication::replica::ToPersist;
-use chatd_core::rpc::session::LIST_KEEPS;
+use chatd_core::rpc::session::MAX_RETAINED_ITEMS;
 use chatd_core::runtime::{Effect, Host, HostError, ToHost};
 use chatd_core::schema::rows::family;
 use chatd_core::shard::audit::{INBOXES_PER_PAGE, WalkPage, WalkRequest, Walked};
@@ -325,7 +325,7 @@ impl Worker {
                 }
             }
         }
-        effects.shrink_to(LIST_KEEPS);
+        effects.shrink_to(MAX_RETAINED_ITEMS);
         self.effects = effects;
     }
 

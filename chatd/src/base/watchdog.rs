@@ -346,7 +346,7 @@ impl Watchdog {
             if Beacon::doing(seen.value) == Doing::Ended {
                 return (!asked).then_some(Fault::Ended(role));
             }
-            stands_still(&threads, seen, now_ms).then_some(Fault::Stuck(role, still_ms / 1_000))
+            is_hung(&threads, seen, now_ms).then_some(Fault::Stuck(role, still_ms / 1_000))
         };
         threads.iter().filter_map(trouble).collect()
     }
@@ -354,7 +354,7 @@ impl Watchdog {
 
 /// Follows the chain of waiting threads to its end, and checks whether that thread is hung. A cycle
 /// is a deadlock.
-fn stands_still(threads: &[Seen], first: &Seen, now_ms: u64) -> bool {
+fn is_hung(threads: &[Seen], first: &Seen, now_ms: u64) -> bool {
     let mut seen = first;
     for _ in 0..=threads.len() {
         if now_ms.saturating_sub(seen.since_ms) < STUCK_MS {

@@ -416,11 +416,11 @@ impl<T: Transport> Connection<T> {
                 Arrival::Frame(bytes) => {
                     self.shared.metrics.frames_received.inc();
                     planted::frame(self.session.user());
-                    self.session.comes(bytes.len());
+                    self.session.set_next_frame_bytes(bytes.len());
                     let input = self.decode(&bytes);
                     self.step(now, input, out);
                 }
-                Arrival::Alive => self.session.alive(now),
+                Arrival::Alive => self.session.charge_non_frame_input(now),
                 Arrival::Bad(refusal) if refusal.code == Code::FrameTooLarge && !self.welcomed => {
                     let mut refusal = too_much_before_welcome();
                     let limit = self.shared.authenticator.hello_bytes();
@@ -454,11 +454,11 @@ impl<T: Transport> Connection<T> {
                 return taken > 0;
             };
             self.last_received_ms = now.mono_ms;
-            self.session.comes(bytes.len());
+            self.session.set_next_frame_bytes(bytes.len());
             match self.decode(&bytes) {
                 input if voice::is_audio(&input) => self.step(now, input, out),
                 // Other frames depend on their order, which datagrams do not keep.
-                _ => self.session.alive(now),
+                _ => self.session.charge_non_frame_input(now),
             }
         }
         true

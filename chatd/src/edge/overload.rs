@@ -157,7 +157,7 @@ pub(crate) enum Action {
 }
 
 /// The maximum number of disconnected users whose weight is kept. The highest weights are kept.
-const LEFT: usize = 1_024;
+const MAX_DISCONNECTED_USERS: usize = 1_024;
 
 /// The state of load shedding: the level of each signal, and the weights of users and peers.
 #[derive(Debug, Default)]
@@ -356,7 +356,7 @@ impl Overload {
         });
         let mut left: Vec<_> = left.filter(|left| left.weight > 0).collect();
         left.sort_unstable_by_key(|left| u64::MAX - left.weight);
-        left.truncate(LEFT);
+        left.truncate(MAX_DISCONNECTED_USERS);
         users.extend(left.into_iter().map(|left| (left.user, left)));
         self.weights = users
             .values()

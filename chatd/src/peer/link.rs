@@ -42,7 +42,7 @@ use super::status::heartbeat::Heartbeats;
 use super::topology::sync::TopologySync;
 use super::transport::certificate::Shown;
 use super::transport::handshake::{Answer, Handshake};
-use super::transport::http_client::{dial, in_words};
+use super::transport::http_client::{dial, explain_tls_error};
 use super::transport::protocol;
 use crate::base::private_dir::PrivateDir;
 use crate::base::watchdog::Watchdog;
@@ -436,7 +436,7 @@ impl Links {
             };
             match timeout(crate::base::grace::extend(CONNECT_TIMEOUT), connected).await {
                 Ok(Ok(established)) => return Ok(established),
-                Ok(Err(error)) => last = in_words(error),
+                Ok(Err(error)) => last = explain_tls_error(error),
                 Err(_) => {
                     last = io::Error::other(
                         "nothing answers there: check that machine and the network",

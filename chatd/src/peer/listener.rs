@@ -76,9 +76,9 @@ pub(crate) struct PeerListener {
 /// The slots of unfinished TLS handshakes, oldest first. At the limit the oldest is evicted. A real
 /// peer needs only milliseconds, so idle connections cannot lock it out.
 #[derive(Default)]
-struct Places(VecDeque<oneshot::Sender<()>>);
+struct HandshakeSlots(VecDeque<oneshot::Sender<()>>);
 
-impl Places {
+impl HandshakeSlots {
     /// Takes one of `most` slots. Dropping the receiver frees the slot, and the receiver resolves on
     /// eviction.
     fn take(&mut self, most: usize) -> oneshot::Receiver<()> {
@@ -112,13 +112,13 @@ impl PeerListener {
     }
 
     /// Hands accepted links to `links` from now on. Only the first call has an effect.
-    pub(crate) fn leads_to(&self, links: &Arc<Links>) {
+    pub(crate) fn set_links(&self, links: &Arc<Links>) {
         drop(self.links.set(Arc::clone(links)));
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let mut known = Places::default();
-        let mut strangers = Places::default();
+        let mut known = HandshakeSlots::default();
+        let mut strangers = HandshakeSlots::default();
         loop {
             let Ok((stream, address)) = listener.accept().await else {
                 tokio::time::sleep(PAUSE).await;
@@ -424,7 +424,7 @@ mod tests {
     fn silent_connections_do_not_keep_a_node_out() {
         use oneshot::error::TryRecvError::{Closed, Empty};
 
-        let mut places = Places::default();
+        let mut places = HandshakeSlots::default();
         let mut oldest = places.take(2);
         drop(places.take(2));
         let silent = places.take(2);

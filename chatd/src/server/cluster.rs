@@ -245,7 +245,7 @@ pub(super) async fn start(
         parts,
         restored,
     )?;
-    entered.peer_listener.leads_to(&links);
+    entered.peer_listener.set_links(&links);
     tokio::spawn(watchdog.task("address", register_address(Arc::clone(&topology))));
     let former_members = fence_former_members(Arc::clone(&topology));
     tokio::spawn(watchdog.task("former members", former_members));

@@ -25,7 +25,7 @@ use crate::base::clock;
 use crate::base::watchdog::{self, Role};
 
 /// The maximum number of requests in one group commit.
-const MERGED: usize = 256;
+const MAX_GROUP_COMMIT_REQUESTS: usize = 256;
 /// A group commit takes no more requests beyond this size, because the next commit waits for all of
 /// it.
 const MERGED_BYTES: u64 = 4 * 1024 * 1024;
@@ -112,7 +112,7 @@ impl LogThread {
             Some(to) => stop |= self.writer.take(now_ms, to, &mut self.outputs),
             None => self.writer.rest()?,
         }
-        for _ in 1..MERGED {
+        for _ in 1..MAX_GROUP_COMMIT_REQUESTS {
             if self.writer.gathered_bytes() >= MERGED_BYTES {
                 break;
             }
@@ -127,7 +127,7 @@ impl LogThread {
         }
         // The results are delivered first, so that they do not wait for the housekeeping.
         self.carry();
-        self.writer.look_after(now_ms, &mut self.outputs)?;
+        self.writer.run_housekeeping(now_ms, &mut self.outputs)?;
         self.carry();
         let purged = self.writer.purged_round();
         self.shared.purged_round.store(purged, Ordering::Release);

@@ -28,7 +28,7 @@ use self::mailbox::{Holder, lock, weight};
 
 const STRIPES: usize = 64;
 /// The maximum number of closed sessions whose cost is kept for the next overload check.
-const ENDED: usize = 65_536;
+const MAX_ENDED_SESSIONS: usize = 65_536;
 
 /// The queued output of one user, or of one unauthenticated session.
 #[derive(Default)]
@@ -297,7 +297,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         if let Some(spent) = self.mailbox.take_spent(Instant::now()) {
             let mut ended = lock(&self.sessions.ended);
-            if ended.len() < ENDED {
+            if ended.len() < MAX_ENDED_SESSIONS {
                 ended.push(Spent {
                     held_bytes: 0,
                     ended: true,

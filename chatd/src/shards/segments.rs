@@ -8,12 +8,12 @@ use chat_admin::{SegmentDigest, SegmentList};
 use logstore::{segment::SegmentMeta, shard::Shard};
 
 /// The maximum number of segments in a list. The newest are kept.
-const TOLD: usize = 4_096;
+const MAX_LISTED_SEGMENTS: usize = 4_096;
 
 /// The segments of the local replica.
 pub(super) fn list(shard: &Shard) -> SegmentList {
     let all: Vec<_> = shard.segments().collect();
-    newest(shard.flushed(), &all, TOLD)
+    newest(shard.flushed(), &all, MAX_LISTED_SEGMENTS)
 }
 
 fn newest(flushed: u64, all: &[&SegmentMeta], most: usize) -> SegmentList {

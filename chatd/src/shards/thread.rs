@@ -14,7 +14,7 @@ use chat_node::{
 };
 use chatd_core::base::time::Now;
 use chatd_core::rpc::peer::ToNode;
-use chatd_core::rpc::session::LIST_KEEPS;
+use chatd_core::rpc::session::MAX_RETAINED_ITEMS;
 use chatd_core::runtime::{Counters, ToHost};
 use chatd_core::shard::audit::WalkPage;
 use crossbeam_channel::{Receiver, Sender};
@@ -29,7 +29,7 @@ use crate::base::watchdog::{self, Role};
 const STOP_AT_MOST_MS: u64 = 5_000;
 /// How long a stopping thread waits for leadership transfers, which spare the peers an election
 /// timeout.
-const HANDS_OVER_MS: u64 = 1_000;
+const LEADERSHIP_TRANSFER_TIMEOUT_MS: u64 = 1_000;
 /// How long a stopping thread waits for flushes, which spare the next start a replay.
 const FLUSHES_MS: u64 = 2_500;
 /// The most events taken before the shards are stepped, because larger batches cost latency. Raft messages do not
@@ -145,7 +145,8 @@ impl Thread {
             return true;
         }
         let host = self.worker.host();
-        let hands_over = now_ms < stop_ms + HANDS_OVER_MS && host.is_handing_over();
+        let hands_over =
+            now_ms < stop_ms + LEADERSHIP_TRANSFER_TIMEOUT_MS && host.is_transferring_leadership();
         let flushes = now_ms < stop_ms + FLUSHES_MS
             && !self.shared.skips_flushes.load(Ordering::Acquire)
             && !self.shared.disk_full.load(Ordering::Acquire)
@@ -316,7 +317,7 @@ impl Thread {
             let (corrupt, metrics) = (self.worker.corrupt_segments(), &self.shared.metrics.scrub);
             self.shared.corrupt.publish(self.index, corrupt, metrics);
         }
-        self.outputs.shrink_to(LIST_KEEPS);
+        self.outputs.shrink_to(MAX_RETAINED_ITEMS);
         for warmed in unread {
             self.worker.take(now, warmed, &mut self.outputs);
         }

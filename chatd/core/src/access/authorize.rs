@@ -455,7 +455,7 @@ impl Action for SendTo<'_> {
                 let may_be_erased =
                     self.has_privacy && profile.is_none() && self.head.dedup_before_ms != 0;
                 if may_be_erased && load_erased(rows, receiver)?.is_some() {
-                    return relations::vacant(name);
+                    return relations::refuse_vacant_name(name);
                 }
                 if !relations::owns_id(profile.as_ref(), actor.app, name, receiver) {
                     return refuse(

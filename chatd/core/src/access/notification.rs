@@ -44,7 +44,10 @@ pub(crate) fn resolve(
     if item.event.kind() != EventKind::PushNeeded {
         return Ok(());
     }
-    let (queued, mut targets) = (item.event.target.take(), behind(store, &item.event)?);
+    let (queued, mut targets) = (
+        item.event.target.take(),
+        find_unacknowledged_targets(store, &item.event)?,
+    );
     if queue != PUSH_QUEUE {
         let queued = queued.map(|it| (it.device, it.subscription));
         targets.retain(|it| {
@@ -71,7 +74,10 @@ pub(crate) fn resolve(
 }
 
 /// The recipient's subscribed devices that have not acknowledged the message.
-fn behind(store: &impl ReadRows, event: &QueuedEvent) -> Result<Vec<PushTarget>, Unreadable> {
+fn find_unacknowledged_targets(
+    store: &impl ReadRows,
+    event: &QueuedEvent,
+) -> Result<Vec<PushTarget>, Unreadable> {
     let (inbox, seq) = (UserId(event.recipient).key(), event.inbox_seq);
     let owner: Profile = store.load(&keys::profile(inbox))?.unwrap_or_default();
     let is_banned = owner

@@ -98,7 +98,7 @@ pub(crate) fn is_vacant(rows: &impl Values, user: UserId) -> Result<bool, Unread
 }
 
 /// Refuses a request that would store an erased name again.
-pub(crate) fn vacant<T>(name: &str) -> Stepped<T> {
+pub(crate) fn refuse_vacant_name<T>(name: &str) -> Stepped<T> {
     let erased = format!(
         "the user {name:?} was erased: the name is unknown until somebody signs in with it, or the \
          server API sets its profile"

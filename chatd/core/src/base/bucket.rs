@@ -3,11 +3,11 @@
 //!
 //! A request passes whenever the level is above zero, whatever it costs. The level may then be
 //! negative, and nothing passes until it is positive again. One large request is therefore always
-//! possible, and is paid for afterwards. The overdraft is bounded by [`MAX_DEBT_MS`], or by the rate's
+//! possible, and is paid for afterwards. The overdraft is bounded by [`MAX_OVERDRAFT_MS`], or by the rate's
 //! period if that is longer.
 
 /// The longest time that an overdraft takes to refill. Any larger overdraft is forgiven.
-pub(crate) const MAX_DEBT_MS: u64 = 60_000;
+pub(crate) const MAX_OVERDRAFT_MS: u64 = 60_000;
 
 /// The refill rate and capacity of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Rate {
     }
 
     fn lowest(self) -> i64 {
-        -self.filled_in(MAX_DEBT_MS.max(self.per_ms))
+        -self.filled_in(MAX_OVERDRAFT_MS.max(self.per_ms))
     }
 }
 
@@ -199,7 +199,7 @@ mod tests {
         let mut bucket = Bucket::full(RATE, 0);
         bucket.take(RATE, 0, u64::MAX);
         let wait_ms = bucket.passes(RATE, 0).unwrap_err();
-        assert_eq!(u64::from(wait_ms), MAX_DEBT_MS + 1);
+        assert_eq!(u64::from(wait_ms), MAX_OVERDRAFT_MS + 1);
         bucket.give_back(RATE, u64::MAX);
         assert_eq!(bucket.units(RATE, 0), 5);
         let hour = Rate::an_hour(2_000);

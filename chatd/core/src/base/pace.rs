@@ -33,7 +33,7 @@ impl Pace {
     }
 
     /// Whether more than half of the burst is left.
-    pub(crate) fn is_ample(&mut self, now_ms: u64) -> bool {
+    pub(crate) fn refill_and_check_half_full(&mut self, now_ms: u64) -> bool {
         let half = i64::try_from(self.rate.burst / 2).unwrap_or(i64::MAX);
         self.bucket
             .as_mut()

@@ -30,7 +30,7 @@ mod raft_storage;
 mod reconfigure;
 
 use self::leadership::Leadership;
-use self::message::Aside;
+use self::message::SenderStatus;
 use self::raft_storage::RaftStorage;
 use super::store::{HardState, LogEntry, ShardStore};
 use crate::base::plant::is_planted;
@@ -158,7 +158,7 @@ pub(crate) struct Replica<S: ShardStore> {
     /// The messages that wait until the `Ready` with their number is durable.
     waiting: VecDeque<(u64, Vec<PeerMessage>)>,
     /// The highest indexes that other replicas have reported.
-    inbound: Aside,
+    inbound: SenderStatus,
     /// Whether this replica has had all of its leader's committed entries at some time since it started.
     caught_up: bool,
     /// Whether this replica declines leadership.
@@ -228,7 +228,7 @@ impl<S: ShardStore> Replica<S> {
             sent_to_disk: 0,
             persisted: 0,
             waiting: VecDeque::new(),
-            inbound: Aside::default(),
+            inbound: SenderStatus::default(),
             caught_up: false,
             declines: false,
             begins_at: None,
@@ -286,24 +286,26 @@ impl<S: ShardStore> Replica<S> {
     }
 
     /// Records that another voter is down, and schedules an election if it was the leader.
-    pub(crate) fn voter_is_gone(&mut self, gone: ReplicaId) {
-        self.leadership.voter_is_gone(&mut self.raft, gone);
+    pub(crate) fn mark_voter_down(&mut self, gone: ReplicaId) {
+        self.leadership.mark_voter_down(&mut self.raft, gone);
     }
 
     /// Asks a follower to take over. Returns false only if there is something to transfer and no
     /// suitable follower is reachable.
-    pub(crate) fn hand_over(&mut self, ends: bool) -> bool {
-        !self.is_leader() || self.is_sole_voter() || self.leadership.hand_over(&mut self.raft, ends)
+    pub(crate) fn transfer_leadership(&mut self, ends: bool) -> bool {
+        !self.is_leader()
+            || self.is_sole_voter()
+            || self.leadership.transfer_leadership(&mut self.raft, ends)
     }
 
     /// Whether a leadership transfer is in progress. Raft aborts it after [`ELECTION_TICKS`].
-    pub(crate) fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_transferring_leadership(&self) -> bool {
         self.raft.raft.lead_transferee.is_some()
     }
 
     /// Asks the preferred leader to take over if it is ready. Returns whether it was asked.
-    pub(crate) fn give_back(&mut self) -> bool {
-        self.is_leader() && self.leadership.give_back(&mut self.raft)
+    pub(crate) fn transfer_to_preferred(&mut self) -> bool {
+        self.is_leader() && self.leadership.transfer_to_preferred(&mut self.raft)
     }
 
     /// Whether a write was handed to the disk and is not yet known to be durable.
@@ -380,7 +382,7 @@ impl<S: ShardStore> Replica<S> {
         Ok(())
     }
 
-    fn hear(&mut self, from: ReplicaId, aside: Aside) {
+    fn hear(&mut self, from: ReplicaId, aside: SenderStatus) {
         self.leadership.record_contact(from, aside.declines);
         self.inbound.everywhere = self.inbound.everywhere.max(aside.everywhere);
         self.inbound.committed = self.inbound.committed.max(aside.committed);
@@ -461,7 +463,7 @@ impl<S: ShardStore> Replica<S> {
 
     fn to_peers(&self, messages: Vec<Message>) -> impl Iterator<Item = PeerMessage> + use<S> {
         let aside = if messages.is_empty() {
-            Aside::default()
+            SenderStatus::default()
         } else {
             self.aside()
         };
@@ -469,14 +471,14 @@ impl<S: ShardStore> Replica<S> {
         messages.map(move |message| PeerMessage::new(message, aside))
     }
 
-    fn aside(&self) -> Aside {
+    fn aside(&self) -> SenderStatus {
         let unapplied = self
             .inbound
             .committed
             .saturating_sub(self.raft.raft.raft_log.applied);
         // Raft would ignore a leadership transfer, and the leader would stall until it gives up.
         let cannot_campaign = !self.is_voter() || self.has_pending_change();
-        Aside {
+        SenderStatus {
             everywhere: self.known_everywhere(),
             committed: self.positions().1,
             declines: self.declines || cannot_campaign || unapplied > UNAPPLIED_ENTRIES,

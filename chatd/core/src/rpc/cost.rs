@@ -57,7 +57,7 @@ pub const MARK: u32 = 10;
 /// The assumed size of a group for a SEND, until the answer reports the real one.
 pub const UNKNOWN_MEMBERS: u32 = 64;
 /// The assumed size of a group for TYPING, which has no answer.
-pub(crate) const UNKNOWN_TYPED_TO: u32 = 256;
+pub(crate) const ASSUMED_TYPING_MEMBERS: u32 = 256;
 
 /// The part of a SEND's cost that the shard which numbers it spends at once. The rest is for sockets, the WAL and the
 /// sent copy.
@@ -71,7 +71,7 @@ pub(crate) const UNREAD: u32 = 100;
 pub(crate) const SHARD_ASKED: u32 = 10;
 const TYPING: u32 = 20;
 const MEMBER_NAMED: u32 = 40;
-const SHORT_NAME: usize = 16;
+const FREE_NAME_BYTES: usize = 16;
 const DELIVERY: u32 = 5;
 const ROW: u32 = 5;
 /// The most bytes that a page is charged in advance. A phone requests many pages at once when it opens.
@@ -103,13 +103,13 @@ pub const fn device_rate(limits: &Limits) -> Rate {
 /// The cost of a duplicate or refused request with a body of this size.
 #[must_use]
 pub(crate) fn nothing_done(body_bytes: usize) -> u32 {
-    NOTHING_DONE + long(body_bytes)
+    NOTHING_DONE + size_surcharge(body_bytes)
 }
 
 /// The cost of a SEND to a user, whose body is stored in two inboxes.
 #[must_use]
 pub fn send(body_bytes: usize) -> u32 {
-    SEND + 2 * long(body_bytes)
+    SEND + 2 * size_surcharge(body_bytes)
 }
 
 /// The cost of a SEND to a group, whose body is stored once in each shard with members.
@@ -117,13 +117,13 @@ pub fn send(body_bytes: usize) -> u32 {
 pub(crate) fn group_send(body_bytes: usize, members: u32) -> u32 {
     let copies = members.clamp(1, SHARDS);
     let deliveries = members.saturating_mul(DELIVERY);
-    (SEND + deliveries).saturating_add(long(body_bytes).saturating_mul(copies))
+    (SEND + deliveries).saturating_add(size_surcharge(body_bytes).saturating_mul(copies))
 }
 
 /// The surcharge for an MLS commit, whose body is stored once in each shard with members.
 #[must_use]
 pub(crate) fn handshake(body_bytes: usize, members: u32) -> u32 {
-    long(body_bytes).saturating_mul(members.clamp(1, SHARDS))
+    size_surcharge(body_bytes).saturating_mul(members.clamp(1, SHARDS))
 }
 
 /// The cost of a group change that names this many members.
@@ -135,7 +135,7 @@ pub fn group_change(named: usize) -> u32 {
 /// The cost of a group change including its names, each of which is stored in the logs of many shards.
 #[must_use]
 pub(crate) fn group_op(members: &[Member]) -> u32 {
-    let long = |member: &Member| member.name.len().saturating_sub(SHORT_NAME) / 2;
+    let long = |member: &Member| member.name.len().saturating_sub(FREE_NAME_BYTES) / 2;
     let long = members.iter().map(long).sum();
     group_change(members.len()).saturating_add(count(long))
 }
@@ -243,10 +243,10 @@ pub const fn typing(members: u32) -> u32 {
 
 /// The work that the numbering shard does at once for a command with a body of this size.
 pub(crate) fn commit(body_bytes: usize) -> u32 {
-    SEND_AT_ONCE + long(body_bytes)
+    SEND_AT_ONCE + size_surcharge(body_bytes)
 }
 
-fn long(body_bytes: usize) -> u32 {
+fn size_surcharge(body_bytes: usize) -> u32 {
     count(
         body_bytes
             .saturating_sub(FREE_BYTES)

@@ -74,7 +74,7 @@ pub struct Attach {
     pub encoding: Encoding,
     /// The number of events that the session accepts before its first CREDIT.
     pub event_credits: u32,
-    /// False for a read-only session, which a device can have beside its own. Older releases always send true.
+    /// False for a read-only session, which a device can have beside its own.
     pub foreground: bool,
     /// The number of this attachment. Only a session's latest attachment counts.
     pub attachment: u32,
@@ -295,4 +295,4 @@ pub enum Resumed {
 
 /// The capacity that a reused message buffer keeps. Anything beyond it is released, so that a burst
 /// does not hold memory after it has ended.
-pub const LIST_KEEPS: usize = 1024;
+pub const MAX_RETAINED_ITEMS: usize = 1024;

@@ -73,7 +73,7 @@ pub struct Host<S: ShardStore> {
     interrupted: bool,
     /// The interrupted poll has shards left to visit. The fair queue grants no new quanta, which would
     /// delay those shards.
-    keeps_turns: bool,
+    defers_new_quanta: bool,
     shared: Shared,
     /// A buffer for effects that are being handed out, kept to reuse its allocation.
     leaving: Vec<Effect>,
@@ -103,7 +103,7 @@ impl<S: ShardStore> Host<S> {
             pressure: super::multi_raft::pressure::Pressure::default(),
             next_shard: ShardId(0),
             interrupted: false,
-            keeps_turns: false,
+            defers_new_quanta: false,
             shared: Shared::new(settings),
             leaving: Vec::new(),
         }
@@ -178,9 +178,9 @@ impl<S: ShardStore> Host<S> {
 
     /// Records that the leader offered a snapshot up to `position`, which this replica already has. The
     /// replica then tells the leader so.
-    pub fn has_up_to(&mut self, shard: ShardId, position: u64) {
+    pub fn record_offered_snapshot(&mut self, shard: ShardId, position: u64) {
         if let Some(shard) = self.shards.get_mut(&shard) {
-            shard.state.replica.has_up_to(position);
+            shard.state.replica.record_offered_snapshot(position);
         }
     }
 
@@ -231,7 +231,7 @@ impl<S: ShardStore> Host<S> {
     /// Queued deliveries from other shards are dropped, and stay in their outboxes.
     pub fn finish(&mut self) {
         self.shared.finishing = true;
-        self.look_who_may_lead();
+        self.update_eligibility();
         for (id, shard) in &mut self.shards {
             if let Some(leader) = &mut shard.leader {
                 leader.proposals.drop_own();
@@ -256,9 +256,12 @@ impl<S: ShardStore> Host<S> {
     }
 
     /// Decides again whether this node should lead.
-    fn look_who_may_lead(&mut self) {
-        self.leadership_transfer
-            .look_who_may_lead(&mut self.shards, &self.shared, &mut self.dirty);
+    fn update_eligibility(&mut self) {
+        self.leadership_transfer.update_eligibility(
+            &mut self.shards,
+            &self.shared,
+            &mut self.dirty,
+        );
     }
 
     /// Flushes the shards that use the most memory, a few at a time.

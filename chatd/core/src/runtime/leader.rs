@@ -164,13 +164,14 @@ impl Leader {
         &mut self,
         shared: &mut Shared,
         shard: ShardId,
-        entry: (u64, u64),
+        position: u64,
+        term: u64,
         left: usize,
     ) -> Vec<Waiter> {
         let mut lost = Vec::new();
         let waiters = self
             .proposals
-            .take(shared.now.mono_ms, entry, left, &mut lost);
+            .take(shared.now.mono_ms, position, term, left, &mut lost);
         for session in lost.iter().filter_map(Waiter::session) {
             shared.out.tell(session, ToSession::NotLed(shard));
         }

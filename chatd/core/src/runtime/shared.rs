@@ -18,7 +18,7 @@ use crate::replication::topology::Topology;
 use crate::replication::topology::split::Stage;
 use crate::rpc::between_shards::ShardPayload;
 use crate::rpc::request::{Description, Request};
-use crate::rpc::session::{LIST_KEEPS, ToSession};
+use crate::rpc::session::{MAX_RETAINED_ITEMS, ToSession};
 use crate::shard::leader::outbound::Outbound;
 use crate::shard::leader::outbound::Queued;
 use crate::shard::leader::tail_cache::TailCache;
@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     pub(super) disk_full: bool,
     /// Writes are refused until flushes have freed memory.
     pub(super) is_memory_full: bool,
-    pub(super) better_not_lead: bool,
+    pub(super) declines_leadership: bool,
     /// The node is shutting down, so no new work starts.
     pub(super) finishing: bool,
     pub(super) wal_space: WalSpace,
@@ -67,7 +67,7 @@ impl Shared {
             now: Now::default(),
             disk_full: false,
             is_memory_full: false,
-            better_not_lead: false,
+            declines_leadership: false,
             finishing: false,
             layouts_read: 0,
             apply_bytes: 0,
@@ -151,7 +151,7 @@ impl Shared {
                 Queued::ToSession(session, message) => Effect::ToSession { session, message },
                 Queued::ToShard(message) => Effect::ToShard(message),
             }));
-        self.out.queue.shrink_to(LIST_KEEPS);
+        self.out.queue.shrink_to(MAX_RETAINED_ITEMS);
         &mut self.effects
     }
 

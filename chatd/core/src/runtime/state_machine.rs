@@ -38,7 +38,7 @@ const COMMAND_ROWS: usize = 7;
 /// unchanged.
 #[derive(Debug)]
 pub(crate) struct Run<'a, S> {
-    over: RefCell<Over<'a, S>>,
+    over: RefCell<OverlaidStore<'a, S>>,
     /// The cached settings row, which every command reads.
     settings: Option<Settings>,
     /// The writes and effects of the last command.
@@ -52,7 +52,7 @@ pub(crate) struct Run<'a, S> {
 impl<'a, S: ShardStore> Run<'a, S> {
     pub(crate) fn new(store: &'a S, cache: &'a mut Cache) -> Self {
         Self {
-            over: RefCell::new(Over {
+            over: RefCell::new(OverlaidStore {
                 store,
                 cache,
                 payloads: Vec::new(),
@@ -132,7 +132,8 @@ impl<'a, S: ShardStore> Run<'a, S> {
     pub(crate) fn entry(
         &mut self,
         shard: ShardId,
-        (position, payload): (u64, &Bytes),
+        position: u64,
+        payload: &Bytes,
         batch: &Batch,
         max_rows: usize,
         mut each: impl FnMut(&mut Effects),
@@ -205,7 +206,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
     /// Updates the cache, and returns the writes that the store has to apply, in order.
     #[must_use]
     pub(crate) fn finish(self) -> Vec<Write> {
-        let Over { cache, written, .. } = self.over.into_inner();
+        let OverlaidStore { cache, written, .. } = self.over.into_inner();
         let writes = written.into_writes();
         for write in &writes {
             cache.put(&write.key, write.value.as_ref().map(|it| &it.header[..]));
@@ -240,7 +241,7 @@ fn context<'a>(shard: ShardId, position: u64, batch: &Batch, item: &'a Item) -> 
 
 /// A store overlaid with the writes of earlier commands.
 #[derive(Debug)]
-struct Over<'a, S> {
+struct OverlaidStore<'a, S> {
     store: &'a S,
     cache: &'a mut Cache,
     /// The payload of each entry, sorted by log index.
@@ -253,7 +254,7 @@ struct Over<'a, S> {
 }
 
 // Reading fills the cache and the indexes of writes, which no command can observe.
-impl<S: ShardStore> Rows for RefCell<Over<'_, S>> {
+impl<S: ShardStore> Rows for RefCell<OverlaidStore<'_, S>> {
     fn value(&self, key: &Key, look: &mut dyn FnMut(&[u8])) -> Result<(), Unreadable> {
         self.borrow_mut().value(key, look)
     }
@@ -263,7 +264,7 @@ impl<S: ShardStore> Rows for RefCell<Over<'_, S>> {
     }
 }
 
-impl<S: ShardStore> Over<'_, S> {
+impl<S: ShardStore> OverlaidStore<'_, S> {
     fn as_row(&self, value: &Value) -> Row {
         let body = value.body.map(|place| {
             let entered = |(position, _): &(u64, Bytes)| *position;

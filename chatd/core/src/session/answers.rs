@@ -254,7 +254,7 @@ impl Session {
             Body::GroupHead(_) => self.announced(Capability::Channels),
             Body::Floor(floor) => listener::track_floor(self, floor, out),
             Body::AccountDataPage(_) => self.announced(Capability::Accounts),
-            other => self.progress.is_new(other),
+            other => self.progress.advance_by_signal(other),
         };
         if is_wanted {
             self.write(0, self.understood_of_channel(body), out);

@@ -107,7 +107,7 @@ impl AppRateLimiter {
 
     /// Charges the worst-case cost of requests whose session ended before their answers. The user pays all
     /// of this estimate. The app pays only what it has, or one user could block all others for a minute.
-    pub(super) fn may_owe(&self, app: &str, units: u32) {
+    pub(super) fn charge_unanswered(&self, app: &str, units: u32) {
         // Time 0 leaves the bucket as it was last seen, because a bucket's time never goes back.
         self.with(app, 0, |bucket, rate| {
             let left = u64::try_from(bucket.units(rate, 0) + 1).unwrap_or(0);
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn a_user_who_leaves_before_the_answers_does_not_lock_out_the_app() {
         let apps = AppRateLimiter::new(10);
-        (0..20).for_each(|_| apps.may_owe("shop", 250_000));
+        (0..20).for_each(|_| apps.charge_unanswered("shop", 250_000));
         assert_eq!(apps.passes("shop", 0).unwrap_err().retry_after_ms, Some(2));
     }
 }

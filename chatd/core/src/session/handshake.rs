@@ -192,7 +192,7 @@ impl Session {
         let State::Attaching { event_credits, .. } = self.state else {
             return;
         };
-        if !self.takes_place(attached) {
+        if !self.record_attachment(attached) {
             return;
         }
         self.retry = None;

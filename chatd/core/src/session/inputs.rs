@@ -113,13 +113,13 @@ impl Session {
     }
 
     /// Notes the length of the next frame. A long frame that is refused counts as several refusals.
-    pub fn comes(&mut self, bytes: usize) {
+    pub fn set_next_frame_bytes(&mut self, bytes: usize) {
         self.frame_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     }
 
     /// Charges for input that is not a frame, such as a transport ping or a message fragment. Each costs
     /// the node about as much as a PING.
-    pub fn alive(&mut self, now: Now) {
+    pub fn charge_non_frame_input(&mut self, now: Now) {
         if self.is_live() {
             let verdict = self
                 .rate_limiter
@@ -172,7 +172,7 @@ impl Session {
             _ => {}
         }
         self.retry_offer(now, out);
-        self.ask_in_time(now, out);
+        self.run_due_retries(now, out);
     }
 
     fn redirect(&mut self, reconnect_within_ms: u32, endpoint: String, out: &mut Vec<Output>) {

@@ -169,7 +169,7 @@ impl Progress {
     }
 
     /// Records the end of a GAP, after which the session continues.
-    pub(super) fn begins_behind(&mut self, gap: u64) {
+    pub(super) fn set_gap(&mut self, gap: u64) {
         self.subscriptions.get_or_insert_default().gap = gap;
     }
 
@@ -242,7 +242,7 @@ impl Progress {
     }
 
     /// Advances the client's position by a RECEIPT or a GAP, and returns whether that is new. Other signals always are.
-    pub(super) fn is_new(&mut self, signal: &Body) -> bool {
+    pub(super) fn advance_by_signal(&mut self, signal: &Body) -> bool {
         let Some(has) = &mut self.resume else {
             return true;
         };
@@ -255,7 +255,7 @@ impl Progress {
             Body::Gap(gap) => {
                 let is_new = gap.head > has.inbox_seq;
                 has.inbox_seq = has.inbox_seq.max(gap.head);
-                self.begins_behind(gap.head.max(self.gap()));
+                self.set_gap(gap.head.max(self.gap()));
                 is_new
             }
             _ => true,

@@ -87,7 +87,7 @@ impl Session {
     }
 
     /// Runs the retries that are due.
-    pub(super) fn ask_in_time(&mut self, now: Now, out: &mut Vec<Output>) {
+    pub(super) fn run_due_retries(&mut self, now: Now, out: &mut Vec<Output>) {
         let away_ms = now.mono_ms - self.led_ms(now);
         let leaves = self.retry.as_ref().is_some_and(|retry| retry.leaves);
         if leaves && away_ms >= self.settings.attach_timeout_ms {
@@ -269,7 +269,7 @@ impl Session {
     }
 
     /// Records an attachment. Returns false if the session was not waiting for it.
-    pub(super) fn takes_place(&mut self, attached: &Attached) -> bool {
+    pub(super) fn record_attachment(&mut self, attached: &Attached) -> bool {
         let place = &mut self.progress;
         if attached.attachment != place.attachment {
             return false;
@@ -288,7 +288,7 @@ impl Session {
         if place.first == 0 {
             place.acked = inbox_seq;
             if let Resumed::Gap { head, .. } = attached.resumed {
-                place.begins_behind(head);
+                place.set_gap(head);
             }
         }
         place.first = attached.first;
@@ -321,7 +321,7 @@ impl Session {
         if self.is_gap_outdated(attached) {
             return out.extend(self.attach_request(now).map(Output::Submit));
         }
-        let (Some(user), true) = (self.user(), self.takes_place(attached)) else {
+        let (Some(user), true) = (self.user(), self.record_attachment(attached)) else {
             return;
         };
         let (shard, led_ms) = (router::of_user(&self.map, user), self.led_ms(now));

@@ -263,7 +263,7 @@ impl Session {
         if let Some(work) = &work {
             let more = work.settle_unanswered(&mut self.rate_limiter);
             if let Some(identity) = &self.identity {
-                self.settings.apps.may_owe(&identity.app, more);
+                self.settings.apps.charge_unanswered(&identity.app, more);
             }
         }
         let Some(user) = self.user().filter(|_| attached) else {
@@ -328,7 +328,7 @@ impl Session {
         let shard = router::of_user(&self.map, user);
         let to = ToShard::new(&self.map, shard, request);
         if self.resend.is_some() {
-            self.keep_on(to, out);
+            self.keep_for_resend(to, out);
         } else {
             out.push(Output::Submit(to));
         }
@@ -336,11 +336,11 @@ impl Session {
 
     pub(super) fn keep(&mut self, now: Now, to: ToShard, out: &mut Vec<Output>) {
         self.resend.get_or_insert_default().due_ms = now.mono_ms + RETRY_MS;
-        self.keep_on(to, out);
+        self.keep_for_resend(to, out);
     }
 
     /// Keeps a request for a resend, or ends the session as OVERLOADED if too many marks wait.
-    pub(super) fn keep_on(&mut self, to: ToShard, out: &mut Vec<Output>) {
+    pub(super) fn keep_for_resend(&mut self, to: ToShard, out: &mut Vec<Output>) {
         if !self.resend.get_or_insert_default().keep(to) {
             let many = format!(
                 "the shard's queue is full and {} marks wait: connect again",

@@ -149,7 +149,11 @@ fn a_padded_ping_costs_more_than_a_short_one() {
     let mut node = Node::new(2, 1);
     let ann = node.attach("ann", 1, None);
     for (bytes, pause_ms) in [(100, None), (1_000, Some(20)), (250_000, Some(1_000))] {
-        node.clients.get_mut(&ann).unwrap().session.comes(bytes);
+        node.clients
+            .get_mut(&ann)
+            .unwrap()
+            .session
+            .set_next_frame_bytes(bytes);
         node.frame(ann, 1, Body::Ping(frame::Ping {}));
         let client = node.clients.get_mut(&ann).unwrap();
         assert_eq!(client.session.take_pause_ms(), pause_ms);
@@ -161,7 +165,11 @@ fn a_padded_ping_costs_more_than_a_short_one() {
 fn a_text_in_escapes_is_no_padding() {
     let mut node = Node::new(2, 1);
     let ann = node.attach("ann", 1, None);
-    node.clients.get_mut(&ann).unwrap().session.comes(6_150);
+    node.clients
+        .get_mut(&ann)
+        .unwrap()
+        .session
+        .set_next_frame_bytes(6_150);
     node.text(ann, 1, "bob", &"é".repeat(1_000));
     let client = node.clients.get_mut(&ann).unwrap();
     assert_eq!(client.session.take_pause_ms(), None);
@@ -654,9 +662,9 @@ fn malformed_frames_are_rate_limited() {
     let ann = node.attach("ann", 1, None);
     let now = node.now;
     let session = &mut node.clients.get_mut(&ann).unwrap().session;
-    (0..1_000).for_each(|_| session.alive(now));
+    (0..1_000).for_each(|_| session.charge_non_frame_input(now));
     assert_eq!(session.take_pause_ms(), None);
-    (0..60_000).for_each(|_| session.alive(now));
+    (0..60_000).for_each(|_| session.charge_non_frame_input(now));
     assert!(session.take_pause_ms().is_some());
 }
 

@@ -179,9 +179,9 @@ impl Sizes {
     /// assumes one more member, until the group costs as much as an unknown one.
     pub(crate) fn typed_to(&mut self, group: GroupId) -> u32 {
         let Some(members) = self.of(group) else {
-            return cost::UNKNOWN_TYPED_TO;
+            return cost::ASSUMED_TYPING_MEMBERS;
         };
-        if members < cost::UNKNOWN_TYPED_TO {
+        if members < cost::ASSUMED_TYPING_MEMBERS {
             self.learn(group, members + 1);
         }
         members
@@ -206,7 +206,7 @@ mod tests {
         let (mut sizes, group) = (Sizes::default(), GroupId(7));
         sizes.learn(group, 2);
         let taken: Vec<_> = (0..300).map(|_| sizes.typed_to(group)).collect();
-        assert_eq!((taken[0], taken[299]), (2, cost::UNKNOWN_TYPED_TO));
+        assert_eq!((taken[0], taken[299]), (2, cost::ASSUMED_TYPING_MEMBERS));
         sizes.learn(group, 1_024);
         assert_eq!(sizes.typed_to(group), 1_024);
     }

@@ -88,7 +88,7 @@ impl Attempt {
             );
         }
         if shard.context.rules.turn_before_rights() {
-            self.in_turn(shard)?;
+            self.check_predecessor(shard)?;
         }
         Ok(None)
     }
@@ -117,7 +117,7 @@ impl Attempt {
 
     /// Refuses a SEND whose predecessor failed. This check runs last, so that a permanent error is reported first. A
     /// client that pipelines to an unknown user thus learns of each failure at once (protocol rule R37).
-    pub(crate) fn in_turn(&self, shard: &View<'_>) -> Stepped<()> {
+    pub(crate) fn check_predecessor(&self, shard: &View<'_>) -> Stepped<()> {
         let Some(previous) = self.previous else {
             return Ok(());
         };

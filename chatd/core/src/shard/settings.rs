@@ -120,7 +120,7 @@ pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) 
 }
 
 /// The reason why a node without a cluster configuration keeps a replicated shard down.
-pub const VOTES_ELSEWHERE: &str = "other nodes vote in it, but this node has no cluster configuration: put the \
+pub const MISSING_CLUSTER_CONFIGURATION: &str = "other nodes vote in it, but this node has no cluster configuration: put the \
                                    file CLUSTER of its data directory back";
 
 /// Stores the shard's placement. It is refused unless its revision is the next one.

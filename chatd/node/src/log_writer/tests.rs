@@ -112,7 +112,7 @@ impl TwoShards {
         let (mut out, mut stops) = (Vec::new(), false);
         self.writer.commit(&mut out).unwrap();
         self.writer.rest().unwrap();
-        self.writer.look_after(self.now_ms, &mut out).unwrap();
+        self.writer.run_housekeeping(self.now_ms, &mut out).unwrap();
         for output in out {
             match output {
                 FromLog::Prepare(job) => self.say(ToLog::Prepared(job.run())),

@@ -112,10 +112,7 @@ fn a_link_breaks_with_either_of_its_ways_and_takes_the_other_along() {
         let (peers, connections) = connected();
         let asked = InFlightRequests::default();
         peers.led(SHARD, 1, B);
-        assert!(matches!(
-            peers.forward(&asked, read(A, 1)),
-            Forwarded::There
-        ));
+        assert!(matches!(peers.forward(&asked, read(A, 1)), Forwarded::Sent));
         assert!(peers.ended(connections[ends]));
         assert_eq!(asked.lost(B), [SHARD]);
         assert_eq!(asked.lost(C), []);
@@ -123,7 +120,7 @@ fn a_link_breaks_with_either_of_its_ways_and_takes_the_other_along() {
         assert_eq!(written(&peers, connections[0]), None);
         assert!(!peers.ended(connections[1 - ends]), "it is told once");
         let again = peers.forward(&asked, read(A, 2));
-        assert!(matches!(again, Forwarded::Not(B, SHARD)));
+        assert!(matches!(again, Forwarded::NoLeader(B, SHARD)));
         assert!(!peers.is_over(connections[2]));
     }
 }
@@ -138,7 +135,7 @@ fn a_session_ends_at_every_node_that_has_led_its_shard() {
     drop(peers.forward(&asked, read(A, 1)));
     peers.led_here(SHARD, Some(2));
     drop(written(&peers, to_b));
-    let Forwarded::Here(to) = peers.forward(&asked, detach(A)) else {
+    let Forwarded::Local(to) = peers.forward(&asked, detach(A)) else {
         panic!("it has something here, too");
     };
     assert_eq!(written(&peers, to_b).unwrap(), [ToNode::Request(to)]);
@@ -189,12 +186,12 @@ fn a_session_that_asks_right_after_a_leader_change_learns_of_it() {
         peers.led(SHARD, 1, B);
         drop(peers.forward(&asked, read(A, 1)));
         peers.led(SHARD, 2, next);
-        let at_once = matches!(peers.forward(&asked, read(A, 2)), Forwarded::Not(..));
+        let at_once = matches!(peers.forward(&asked, read(A, 2)), Forwarded::NoLeader(..));
         let moved = asked.moved(&peers, &[SHARD].into());
         assert!(peers.ended(to_b));
         assert!(at_once || moved == [SHARD] || asked.lost(B) == [SHARD]);
         let again = peers.forward(&asked, read(A, 1));
-        assert!(matches!(again, Forwarded::There | Forwarded::Here(_)));
+        assert!(matches!(again, Forwarded::Sent | Forwarded::Local(_)));
     }
 }
 

@@ -458,7 +458,9 @@ fn a_sent_copy_leaves_before_sent() {
             }
         }
         node.log.commit(&mut written).unwrap();
-        node.log.look_after(now.mono_ms, &mut written).unwrap();
+        node.log
+            .run_housekeeping(now.mono_ms, &mut written)
+            .unwrap();
         for output in written {
             match output {
                 FromLog::Worker(shard, to) => workers[at(shard)].take(now, to, &mut out),

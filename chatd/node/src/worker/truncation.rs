@@ -83,7 +83,7 @@ impl Worker {
         let most = (self.kept_bytes / keeps).min(KEPT_BYTES);
         let pinning = std::mem::take(&mut self.pinning);
         self.kept.retain(|id| {
-            let everywhere = host.everywhere(*id);
+            let everywhere = host.min_matched_index(*id);
             let Some(store) = host.store_mut(*id) else {
                 return false;
             };

@@ -380,7 +380,7 @@ impl Ledger {
             book.configurations.check(shard, at, now.applied, members);
             let highest = book.appended.keys().next_back().map_or(0, |it| it.0);
             assert!(
-                members.all().count() == 1 || host.everywhere(shard) <= highest,
+                members.all().count() == 1 || host.min_matched_index(shard) <= highest,
                 "membership: n{at} believes that all members of shard {shard} have entries that none has"
             );
         }

@@ -451,10 +451,10 @@ impl Process {
     pub(crate) fn forward(&mut self, asked: &InFlightRequests, to: ToShard) -> Option<ToShard> {
         let session = to.request.describe().session;
         match self.peers.forward(asked, to) {
-            Forwarded::Here(to) => self.submit(to).err(),
-            Forwarded::There => None,
+            Forwarded::Local(to) => self.submit(to).err(),
+            Forwarded::Sent => None,
             Forwarded::Full(to) => Some(to),
-            Forwarded::Not(leader, shard) => {
+            Forwarded::NoLeader(leader, shard) => {
                 let not_led = ToSession::NotLed(shard);
                 self.to_sessions.push_back((leader, session, not_led));
                 None

@@ -229,7 +229,7 @@ impl Node {
             log.take(now_ms, to, &mut out);
         }
         log.commit(&mut out).unwrap();
-        log.look_after(now_ms, &mut out).unwrap();
+        log.run_housekeeping(now_ms, &mut out).unwrap();
         for output in out {
             match output {
                 FromLog::Worker(_, to) => self.to_worker.push_back(to),

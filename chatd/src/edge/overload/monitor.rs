@@ -41,7 +41,7 @@ struct Told {
 
 impl Told {
     /// Whether this level should be logged.
-    fn is_news(&mut self, level: Level) -> bool {
+    fn record_level(&mut self, level: Level) -> bool {
         self.lower = if level < self.level {
             self.lower + 1
         } else {
@@ -109,7 +109,7 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
         let wants = overload.measured(&measured);
         for (of, told) in OverloadSignal::ALL.into_iter().zip(&mut told) {
             let level = overload.level(of);
-            if told.is_news(level) {
+            if told.record_level(level) {
                 let pressure = of.name();
                 tracing::warn!(pressure, ?level, ?measured, "overload level changed");
             }
@@ -244,10 +244,10 @@ mod tests {
     fn a_flapping_overload_signal_is_logged_once() {
         let mut told = Told::default();
         let flaps = [Level::Shed, Level::Calm].into_iter().cycle().take(1_000);
-        assert_eq!(flaps.filter(|level| told.is_news(*level)).count(), 1);
-        assert!(told.is_news(Level::Full));
+        assert_eq!(flaps.filter(|level| told.record_level(*level)).count(), 1);
+        assert!(told.record_level(Level::Full));
         let calm = std::iter::repeat_n(Level::Calm, 1_000);
-        assert_eq!(calm.filter(|level| told.is_news(*level)).count(), 1);
+        assert_eq!(calm.filter(|level| told.record_level(*level)).count(), 1);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::peer::fencing::rollback_detector::RollbackDetector;
 use crate::shards::Shards;
 
 /// Work that is not urgent runs once in this many heartbeats.
-const SELDOM: u32 = 4;
+const SLOW_WORK_HEARTBEATS: u32 = 4;
 
 /// Sends heartbeats, and feeds received ones to the detectors of clock skew, partitions and
 /// rollbacks.
@@ -65,7 +65,7 @@ impl Heartbeats {
     /// partially partitioned.
     pub(in crate::peer) async fn tell(self: Arc<Self>, peers: Arc<Peers>, shards: Shards) {
         let (mut is_wrong, mut was_partitioned) = (false, false);
-        for beat in (1..=SELDOM).cycle() {
+        for beat in (1..=SLOW_WORK_HEARTBEATS).cycle() {
             tokio::time::sleep(HEARTBEAT_INTERVAL).await;
             let (now, linked) = (clock::system(), peers.linked());
             peers.at_once(|| {
@@ -74,7 +74,7 @@ impl Heartbeats {
                     peers.send_to_node(node, &ToNode::Reaches(linked.clone()));
                 }
             });
-            if beat == SELDOM {
+            if beat == SLOW_WORK_HEARTBEATS {
                 is_wrong = self.is_clock_wrong(is_wrong, &shards);
             }
             let nodes = 1 + peers.others().count();
@@ -90,8 +90,8 @@ impl Heartbeats {
             } else if was_partitioned && !is_partitioned {
                 tracing::info!("partial partition healed");
             }
-            if beat == SELDOM || is_partitioned != was_partitioned {
-                shards.better_not_lead(is_wrong || is_partitioned);
+            if beat == SLOW_WORK_HEARTBEATS || is_partitioned != was_partitioned {
+                shards.set_declines_leadership(is_wrong || is_partitioned);
             }
             peers.note_partitioned(self.partition_detector.others_may_lead(&linked, nodes));
             was_partitioned = is_partitioned;
@@ -121,7 +121,7 @@ impl Heartbeats {
     /// delay heartbeats.
     pub(in crate::peer) async fn write_peer_lsns(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(HEARTBEAT_INTERVAL * SELDOM).await;
+            tokio::time::sleep(HEARTBEAT_INTERVAL * SLOW_WORK_HEARTBEATS).await;
             let rollback_detector = Arc::clone(&self.rollback_detector);
             let written =
                 tokio::task::spawn_blocking(move || rollback_detector.write(clock::mono_ms()))

@@ -41,11 +41,11 @@ pub(in crate::peer) async fn dial(
     // The verifier ignores this name, because nodes are identified after the handshake.
     let name = ServerName::from(address.ip());
     let connected = TlsConnector::from(config).connect(name, stream).await;
-    connected.map_err(in_words)
+    connected.map_err(explain_tls_error)
 }
 
 /// Adds the likely cause and the fix to a TLS error. Other errors are returned unchanged.
-pub(in crate::peer) fn in_words(error: io::Error) -> io::Error {
+pub(in crate::peer) fn explain_tls_error(error: io::Error) -> io::Error {
     let words = match tls_error(&error) {
         Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
             "it speaks another version of the peer protocol: run the same chatd version on all nodes"
@@ -95,11 +95,11 @@ pub(in crate::peer) async fn call_peer(
             .body(body.into())
             .map_err(io::Error::other)?;
         let response = http::send_on(stream, request).await;
-        let response = response.map_err(|error| in_words(io::Error::other(error)))?;
+        let response = response.map_err(|error| explain_tls_error(io::Error::other(error)))?;
         let status = response.status();
         let body = http::read(response.into_body(), BODY_BYTES)
             .await
-            .map_err(in_words)?;
+            .map_err(explain_tls_error)?;
         let body = body.ok_or_else(|| io::Error::other("length limit exceeded"))?;
         Ok(Answered { by, status, body })
     };

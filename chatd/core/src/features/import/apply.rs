@@ -132,7 +132,7 @@ fn to_user(
         return Ok((authorize(shard, actor, UseInbox, receiver)?.0, false));
     }
     if relations::is_vacant(shard, sender)? {
-        return relations::vacant(&message.sender_name);
+        return relations::refuse_vacant_name(&message.sender_name);
     }
     let mut head: Head = shard.load(&keys::head(inbox))?.unwrap_or_default();
     let action = SendTo {

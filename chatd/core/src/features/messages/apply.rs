@@ -88,7 +88,7 @@ pub(crate) fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Step
         let full = "the receiver's inbox has run out of sequence numbers";
         return refuse(Code::OutOfRange, full);
     };
-    attempt.in_turn(shard)?;
+    attempt.check_predecessor(shard)?;
     let conversation = message_id::Conversation::Direct {
         receiver,
         sender,

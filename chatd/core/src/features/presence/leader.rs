@@ -42,7 +42,7 @@ impl PresenceTracker {
     ) {
         if feed.foreground {
             let tell_ms = cx.now.mono_ms + cx.presence_coalesce_ms;
-            self.went(feed.user, cx.now.unix_ms, tell_ms);
+            self.remove_session(feed.user, cx.now.unix_ms, tell_ms);
         }
         let sent = self.subscribe(cx.now, cx.map, session, &[]);
         cx.send_all_to_shards(sent);

@@ -93,7 +93,7 @@ impl Present {
     }
 
     /// Records that a session of a user has begun. If it is the first, the watchers are told at `tell_ms`.
-    pub(crate) fn came(&mut self, user: UserId, tell_ms: u64) {
+    pub(crate) fn add_session(&mut self, user: UserId, tell_ms: u64) {
         let sessions = self.online.entry(user).or_default();
         *sessions += 1;
         if *sessions == 1 {
@@ -109,7 +109,7 @@ impl Present {
     }
 
     /// Records that a session of a user has ended. If it was the last, the watchers are told at `tell_ms`.
-    pub(crate) fn went(&mut self, user: UserId, unix_ms: u64, tell_ms: u64) {
+    pub(crate) fn remove_session(&mut self, user: UserId, unix_ms: u64, tell_ms: u64) {
         let Some(sessions) = self.online.get_mut(&user) else {
             return;
         };
@@ -403,17 +403,17 @@ mod tests {
     fn a_change_is_told_once_and_a_flap_not_at_all() {
         let mut present = Present::default();
         present.watch(0, watcher(1), vec![BOB]);
-        present.came(BOB, 1000);
-        present.came(BOB, 1000);
+        present.add_session(BOB, 1000);
+        present.add_session(BOB, 1000);
         assert_eq!(present.flush(999, 0, &mut pace()), []);
         let told = present.flush(1000, 77, &mut pace());
         assert_eq!(told.len(), 1);
         assert_eq!(told[0].1[0].state(), PresenceState::Online);
-        present.went(BOB, 5, 2000);
-        present.went(BOB, 6, 2000);
-        present.came(BOB, 2100);
+        present.remove_session(BOB, 5, 2000);
+        present.remove_session(BOB, 6, 2000);
+        present.add_session(BOB, 2100);
         assert_eq!(present.flush(2000, 0, &mut pace()), []);
-        present.went(BOB, 9, 4000);
+        present.remove_session(BOB, 9, 4000);
         let told = present.flush(4000, 0, &mut pace());
         assert_eq!(
             (told[0].1[0].state(), told[0].1[0].last_seen_ms),
@@ -428,7 +428,7 @@ mod tests {
             present.watch(0, watcher(session), vec![BOB]);
         }
         assert_eq!(present.pairs, MAX_WATCHERS);
-        present.came(BOB, 0);
+        present.add_session(BOB, 0);
         assert_eq!(present.flush(0, 0, &mut pace()).len(), MAX_WATCHERS);
         present.watch(FORGET_MS, watcher(3), vec![BOB]);
         present.sweep(FORGET_MS);
@@ -443,14 +443,14 @@ mod tests {
     fn a_watcher_that_starts_during_a_change_sees_its_end() {
         let (mut present, mut pace) = (Present::default(), pace());
         present.watch(0, watcher(1), vec![BOB]);
-        present.came(BOB, 1_000);
+        present.add_session(BOB, 1_000);
         present.flush(1_000, 0, &mut pace);
-        present.went(BOB, 5, 3_000);
+        present.remove_session(BOB, 5, 3_000);
         present.watch(2_000, watcher(2), vec![BOB]);
         assert_eq!(present.shown(BOB, 0).state(), PresenceState::Online);
-        present.came(BOB, 3_000);
+        present.add_session(BOB, 3_000);
         assert_eq!(present.flush(3_000, 0, &mut pace), []);
-        present.went(BOB, 5, 4_000);
+        present.remove_session(BOB, 5, 4_000);
         assert_eq!(present.flush(4_000, 0, &mut pace).len(), 2);
         assert_eq!(present.shown(BOB, 0).state(), PresenceState::Offline);
     }
@@ -467,14 +467,14 @@ mod tests {
             }
             present.watch(0, watcher(session), users);
         }
-        present.came(famous, 1);
+        present.add_session(famous, 1);
         let mut told_ms = None;
         for now_ms in 1..10_000 {
             for user in others.iter().filter(|_| now_ms % 100 == 1) {
                 if present.online.contains_key(user) {
-                    present.went(*user, 5, now_ms);
+                    present.remove_session(*user, 5, now_ms);
                 } else {
-                    present.came(*user, now_ms);
+                    present.add_session(*user, now_ms);
                 }
             }
             let sent = present.flush(now_ms, 0, &mut pace);
@@ -502,8 +502,10 @@ mod tests {
             present.watch(0, watcher(session), popular.clone());
         }
         present.watch(0, watcher(5_000), vec![BOB]);
-        popular.iter().for_each(|user| present.came(*user, 0));
-        present.came(BOB, 0);
+        popular
+            .iter()
+            .for_each(|user| present.add_session(*user, 0));
+        present.add_session(BOB, 0);
         let mut signals = 0;
         for now_ms in 0..1_000 {
             let told = present.flush(now_ms, 0, &mut pace);
@@ -543,8 +545,8 @@ mod tests {
     fn who_went_longest_ago_is_forgotten_first() {
         let mut present = Present::default();
         for user in 0..=MAX_LAST_SEEN as u64 {
-            present.came(UserId(user), 0);
-            present.went(UserId(user), 1000 + user, 0);
+            present.add_session(UserId(user), 0);
+            present.remove_session(UserId(user), 1000 + user, 0);
         }
         assert_eq!(present.last_seen.len(), MAX_LAST_SEEN);
         assert_eq!(present.of(UserId(0), 0).last_seen_ms, 0);
@@ -556,12 +558,12 @@ mod tests {
     fn the_last_seen_time_of_a_returning_user_is_kept_as_a_recent_one() {
         let mut present = Present::default();
         for unix_ms in [1, 1_000_000] {
-            present.came(BOB, 0);
-            present.went(BOB, unix_ms, 0);
+            present.add_session(BOB, 0);
+            present.remove_session(BOB, unix_ms, 0);
         }
         for user in 1..MAX_LAST_SEEN as u64 {
-            present.came(UserId(1_000 + user), 0);
-            present.went(UserId(1_000 + user), 1_000, 0);
+            present.add_session(UserId(1_000 + user), 0);
+            present.remove_session(UserId(1_000 + user), 1_000, 0);
         }
         assert_eq!(present.of(BOB, 0).last_seen_ms, 1_000_000);
     }
@@ -570,7 +572,7 @@ mod tests {
     fn nobody_is_told_of_a_change_if_the_last_watcher_went_before() {
         let mut present = Present::default();
         present.watch(0, watcher(1), vec![BOB]);
-        present.came(BOB, 1_000);
+        present.add_session(BOB, 1_000);
         present.forget(nth(1));
         assert_eq!(present.flush(1_000, 0, &mut pace()), []);
     }

@@ -63,13 +63,13 @@ impl PresenceTracker {
     }
 
     /// Records that a foreground session of a user has started.
-    pub(crate) fn came(&mut self, user: UserId, tell_ms: u64) {
-        self.present.came(user, tell_ms);
+    pub(crate) fn add_session(&mut self, user: UserId, tell_ms: u64) {
+        self.present.add_session(user, tell_ms);
     }
 
     /// Records that a foreground session of a user has ended.
-    pub(crate) fn went(&mut self, user: UserId, unix_ms: u64, tell_ms: u64) {
-        self.present.went(user, unix_ms, tell_ms);
+    pub(crate) fn remove_session(&mut self, user: UserId, unix_ms: u64, tell_ms: u64) {
+        self.present.remove_session(user, unix_ms, tell_ms);
     }
 
     /// Replaces a session's subscriptions. Each flag says whether that user has written to the
@@ -383,7 +383,7 @@ mod tests {
         assert_eq!(minutes(&mut pair, 10), 10 + 2 * 100);
         assert_eq!(pair.shards[1].watches_here(), 2_000);
 
-        pair.shards[1].came(UserId(7), pair.now_ms);
+        pair.shards[1].add_session(UserId(7), pair.now_ms);
         pair.minute(level, true);
         assert_eq!(minutes(&mut pair, 10), 10 + 2 * 100);
         let online = pair.shards[1].present.of(UserId(7), 0);
@@ -411,7 +411,7 @@ mod tests {
             shard: ShardId(1),
         };
         presence.watch(now, watcher, vec![UserId(2)]);
-        presence.came(UserId(2), 0);
+        presence.add_session(UserId(2), 0);
         assert_eq!(presence.due_ms(), Some(0));
     }
 
@@ -469,7 +469,7 @@ mod tests {
             states(presence.watch(Now::default(), Watcher { session, shard }, users)),
             []
         );
-        presence.came(UserId(2), SETTLES_MS);
+        presence.add_session(UserId(2), SETTLES_MS);
         let now = monotonic(SETTLES_MS);
         let sent = presence.on_time(now, Level::SUPPORTED, &mut Pace::per_second(100));
         assert_eq!(

@@ -94,7 +94,7 @@ pub(crate) fn arrives<S: ShardStore>(
     if router::of_group(cx.map, of) != from {
         return relay(cx, sender, of, on);
     }
-    let is_ample = cx.out.typing.is_ample(cx.now.mono_ms);
+    let is_ample = cx.out.typing.refill_and_check_half_full(cx.now.mono_ms);
     let members = roster::read_page(
         cx.store,
         of,

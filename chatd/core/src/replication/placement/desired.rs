@@ -3,7 +3,7 @@
 
 /// The rank of a candidate node, lowest first: the shard's replicas in its zone, its replicas so far,
 /// and a rotating tie-breaker.
-type Burden = (usize, usize, usize);
+type NodeRank = (usize, usize, usize);
 
 /// Returns for each shard the nodes with a replica, as indexes into `zones`, with the preferred leader
 /// first.
@@ -21,7 +21,7 @@ pub fn plan(zones: &[&str], shards: usize, copies: usize) -> Vec<Vec<u16>> {
             let turn = |node: usize| (node + zones.len() - shard % zones.len()) % zones.len();
             let mut chosen: Vec<usize> = Vec::with_capacity(copies);
             while chosen.len() < copies.min(zones.len()) {
-                let burden = |node: &usize| -> Burden {
+                let burden = |node: &usize| -> NodeRank {
                     let same =
                         |other: &&usize| !zones[*node].is_empty() && zones[**other] == zones[*node];
                     (chosen.iter().filter(same).count(), has[*node], turn(*node))

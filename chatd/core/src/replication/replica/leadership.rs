@@ -107,7 +107,7 @@ impl Leadership {
     /// If it was the leader, this replica forgets it, because it would otherwise refuse votes for an
     /// election timeout. It then campaigns unless another replica does so first. A leader that is left
     /// without a quorum steps down, so that its waiters are notified.
-    pub(super) fn voter_is_gone<S: ShardStore>(&mut self, node: &mut Raft<S>, gone: ReplicaId) {
+    pub(super) fn mark_voter_down<S: ShardStore>(&mut self, node: &mut Raft<S>, gone: ReplicaId) {
         if node.store().1.is_voter(gone) {
             self.gone.insert(gone);
         }
@@ -151,7 +151,11 @@ impl Leadership {
     /// only as a last resort, and only if this node is shutting down (`ends`). The attempt may fail,
     /// and this replica then keeps leading. Returns false if no suitable follower is known to be
     /// active, which happens briefly each second when Raft resets that flag.
-    pub(super) fn hand_over<S: ShardStore>(&mut self, node: &mut Raft<S>, ends: bool) -> bool {
+    pub(super) fn transfer_leadership<S: ShardStore>(
+        &mut self,
+        node: &mut Raft<S>,
+        ends: bool,
+    ) -> bool {
         let others = node.raft.prs().iter();
         let others = others.filter(|(id, _)| node.store().1.is_voter(ReplicaId(**id)));
         let there = others.filter(|(id, progress)| {
@@ -169,7 +173,7 @@ impl Leadership {
 
     /// Asks the preferred leader to take over, if it is active, has the whole log and does not decline.
     /// Returns whether it was asked.
-    pub(super) fn give_back<S: ShardStore>(&mut self, node: &mut Raft<S>) -> bool {
+    pub(super) fn transfer_to_preferred<S: ShardStore>(&mut self, node: &mut Raft<S>) -> bool {
         let store = &node.store().0;
         let voters = node.store().1.voters();
         let first = voters.first().map(|voter| ReplicaId(voter.replica));

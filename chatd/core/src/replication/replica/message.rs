@@ -14,14 +14,14 @@ use crate::replication::store::LogEntry;
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerMessage {
     raft: Message,
-    pub(super) aside: Aside,
+    pub(super) aside: SenderStatus,
     /// The node over whose link the message has arrived. This is not encoded.
     pub(super) via: Option<NodeId>,
 }
 
 /// The sender's status, which is piggybacked on every Raft message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Aside {
+pub(super) struct SenderStatus {
     /// The highest log index that the sender knows all members to have.
     pub(super) everywhere: u64,
     /// The sender's commit index. Raft's heartbeats cap it at what the receiver has.
@@ -50,7 +50,7 @@ pub enum DurableReply {
 }
 
 impl PeerMessage {
-    pub(super) const fn new(raft: Message, aside: Aside) -> Self {
+    pub(super) const fn new(raft: Message, aside: SenderStatus) -> Self {
         Self {
             raft,
             aside,
@@ -198,7 +198,7 @@ codec_struct! {
 }
 
 codec_struct! {
-    Aside { everywhere, committed, declines }
+    SenderStatus { everywhere, committed, declines }
 }
 
 impl PeerMessage {

@@ -25,7 +25,7 @@ impl<S: ShardStore> Replica<S> {
 
     /// Records that this replica has everything up to a committed `position`. It tells the leader,
     /// which would otherwise keep searching for this log's end in a compacted part of its own log.
-    pub(crate) fn has_up_to(&mut self, position: u64) {
+    pub(crate) fn record_offered_snapshot(&mut self, position: u64) {
         self.begins_at = Some(self.positions().1.max(position));
     }
 
@@ -72,7 +72,7 @@ impl<S: ShardStore> Replica<S> {
     }
 
     /// The highest log index that all members have, so that no replica will ask for it again.
-    pub(crate) fn everywhere(&self) -> u64 {
+    pub(crate) fn min_matched_index(&self) -> u64 {
         if self.is_only_member() {
             return u64::MAX;
         }

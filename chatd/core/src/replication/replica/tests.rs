@@ -178,13 +178,13 @@ fn a_node_that_lacks_entries_is_not_ready() {
 fn a_leader_steps_down_when_its_followers_have_exited() {
     let mut group = Group::led_by(1);
     // One that has come back counts again.
-    group.member(1).replica.voter_is_gone(ReplicaId(2));
+    group.member(1).replica.mark_voter_down(ReplicaId(2));
     (0..HEARTBEAT_TICKS).for_each(|_| group.member(1).replica.tick());
     group.settle(&[]);
     let leader = &mut group.member(1).replica;
-    leader.voter_is_gone(ReplicaId(3));
+    leader.mark_voter_down(ReplicaId(3));
     assert!(leader.is_leader());
-    leader.voter_is_gone(ReplicaId(2));
+    leader.mark_voter_down(ReplicaId(2));
     assert!(!leader.is_leader());
 }
 
@@ -224,7 +224,7 @@ fn a_follower_catches_up_despite_late_rejections() {
         raft.set_msg_type(MessageType::MsgAppendResponse);
         (raft.from, raft.to, raft.term) = (2, 1, 1);
         (raft.reject, raft.index, raft.reject_hint) = (true, rejected, rejected - 1);
-        PeerMessage::new(raft, Aside::default())
+        PeerMessage::new(raft, SenderStatus::default())
     };
     let leader = &mut group.member(1).replica;
     for rejected in [last + 1, last] {
@@ -276,7 +276,7 @@ fn a_message_to_a_stale_replica_id_changes_nothing_and_an_unknown_leader_is_foll
         message.set_msg_type(MessageType::MsgAppend);
         (message.from, message.to, message.term) = (from, to, term + 1);
         replica
-            .step(PeerMessage::new(message, Aside::default()))
+            .step(PeerMessage::new(message, SenderStatus::default()))
             .unwrap();
         assert_eq!(
             (replica.term() > term, replica.has_ready()),
@@ -319,7 +319,7 @@ fn promised_to_a_heartbeat(group: &mut Group) -> Option<DurableReply> {
     (heartbeat.from, heartbeat.to, heartbeat.term) = (1, 3, 1);
     let third = &mut group.member(3).replica;
     third
-        .step(PeerMessage::new(heartbeat, Aside::default()))
+        .step(PeerMessage::new(heartbeat, SenderStatus::default()))
         .unwrap();
     third.take()?.messages.iter().find_map(PeerMessage::promise)
 }
@@ -331,7 +331,7 @@ fn a_replica_that_has_what_is_offered_says_so_beyond_what_it_knows_to_be_committ
     group.member(1).replica.propose(Bytes::from_static(b"x"));
     group.settle(&[]);
     assert_eq!(group.members[2].replica.positions(), (2, 1));
-    group.member(3).replica.has_up_to(2);
+    group.member(3).replica.record_offered_snapshot(2);
     let (position, term) = (2, 1);
     assert_eq!(
         promised_to_a_heartbeat(&mut group),
@@ -369,7 +369,9 @@ fn what_stands_in_all_logs_is_known_to_everybody() {
     };
     let everywhere = |group: &Group| -> Vec<_> {
         let members = group.members.iter();
-        members.map(|member| member.replica.everywhere()).collect()
+        members
+            .map(|member| member.replica.min_matched_index())
+            .collect()
     };
     let first = send_on(&mut group, &[]);
     assert_eq!(everywhere(&group), [first + 1, first, first]);

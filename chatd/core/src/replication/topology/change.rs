@@ -193,7 +193,7 @@ impl Topology {
             let new = change.add.as_ref().ok_or_else(|| {
                 Refusal::Invalid("a replacement must name the node that is added".into())
             })?;
-            next.hand_over(old, new.node)?;
+            next.replace_member(old, new.node)?;
         }
         if let Some(node) = &change.add {
             next.admit(node)?;
@@ -310,7 +310,7 @@ impl Topology {
     }
 
     /// Bans `old`, and gives its place in the desired placement to `new`.
-    fn hand_over(&mut self, old: u64, new: u64) -> Result<(), Refusal> {
+    fn replace_member(&mut self, old: u64, new: u64) -> Result<(), Refusal> {
         match (self.is_removed(old), self.member(new).is_some()) {
             (true, true) => return Ok(()),
             (false, true) => {

@@ -37,7 +37,7 @@ impl Default for Limits {
 
 impl Limits {
     /// The limits to try in turn for a shard with this many runs.
-    fn in_turn(self, runs: usize) -> impl Iterator<Item = Self> {
+    fn with_fallback(self, runs: usize) -> impl Iterator<Item = Self> {
         let fan_in = (self.fan_in / 2).max(2);
         let relaxed = (runs > MANY_RUNS).then_some(Self { fan_in, ..self });
         std::iter::once(self).chain(relaxed)
@@ -51,7 +51,7 @@ pub(super) fn choose(
     limits: Limits,
     allows: impl Fn(Range<usize>) -> bool,
 ) -> Option<Range<usize>> {
-    let mut limits = limits.in_turn(runs.len());
+    let mut limits = limits.with_fallback(runs.len());
     limits.find_map(|limits| cheapest(runs, limits, &allows))
 }
 
@@ -78,7 +78,9 @@ fn cheapest(
 /// An estimate of the bytes that the merges which are due now read. It is 0 only if [`choose`] finds
 /// none, and leaves out the merges of their outputs.
 pub(super) fn due_bytes(runs: &[Run], limits: Limits) -> u64 {
-    let mut due = limits.in_turn(runs.len()).map(|it| due_within(runs, it));
+    let mut due = limits
+        .with_fallback(runs.len())
+        .map(|it| due_within(runs, it));
     due.find(|bytes| *bytes > 0).unwrap_or(0)
 }
 

@@ -24,7 +24,7 @@ use crate::schema::view::answer_of;
 use crate::shard::conversation::{history, receipts};
 
 /// The most receipts in one catch-up page.
-const RECEIPTS: usize = 256;
+const MAX_PAGE_RECEIPTS: usize = 256;
 
 /// A read of a shard's state.
 #[derive(Clone, Debug, PartialEq)]
@@ -227,8 +227,8 @@ impl Lookup {
                 return Ok(LookedUp::Events { oldest, events });
             }
             Self::Receipts { user, after } => {
-                let receipts = receipts::receipts_since(rows, *user, *after, RECEIPTS)?;
-                let done = receipts.len() < RECEIPTS;
+                let receipts = receipts::receipts_since(rows, *user, *after, MAX_PAGE_RECEIPTS)?;
+                let done = receipts.len() < MAX_PAGE_RECEIPTS;
                 return Ok(LookedUp::Receipts { receipts, done });
             }
             Self::Service { query, now_ms } => {

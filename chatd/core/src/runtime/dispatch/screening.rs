@@ -102,7 +102,7 @@ fn screen_import(rows: &impl Values, message: &mut ImportMessage, body: &mut Byt
         {
             is_covered |= erased.covers(message.msg_id);
             if erased.is_vacant {
-                admitted = relations::vacant(name);
+                admitted = relations::refuse_vacant_name(name);
             }
         }
     }

@@ -182,7 +182,7 @@ impl Features {
         let level = cx.level;
         if attach.foreground {
             let tell_ms = cx.now.mono_ms + cx.presence_coalesce_ms;
-            self.presence.came(user, tell_ms);
+            self.presence.add_session(user, tell_ms);
         }
         if level.has(Feature::Accounts) {
             accounts::leader::attached(cx, attach)?;

@@ -25,15 +25,15 @@ impl<S: ShardStore> Host<S> {
 
     /// Whether this host still leads a shard that another node is expected to take over.
     #[must_use]
-    pub fn is_handing_over(&self) -> bool {
+    pub fn is_transferring_leadership(&self) -> bool {
         self.leadership_transfer.is_under_way(&self.shards)
     }
 
     /// The highest log index that all members of a shard have, so that no replica will ask for it again.
     #[must_use]
-    pub fn everywhere(&self, shard: ShardId) -> u64 {
+    pub fn min_matched_index(&self, shard: ShardId) -> u64 {
         let shard = self.shards.get(&shard);
-        shard.map_or(0, |shard| shard.state.replica.everywhere())
+        shard.map_or(0, |shard| shard.state.replica.min_matched_index())
     }
 
     /// A shard's log and state.

@@ -5,7 +5,7 @@ use chat_proto::ids::ShardId;
 use super::Host;
 use crate::base::time::Now;
 use crate::replication::store::ShardStore;
-use crate::rpc::session::LIST_KEEPS;
+use crate::rpc::session::MAX_RETAINED_ITEMS;
 use crate::runtime::interface::Effect;
 use crate::runtime::multi_raft::memory;
 use crate::runtime::reads::cold_reads::Purpose;
@@ -36,7 +36,7 @@ impl<S: ShardStore> Host<S> {
             self.dirty.insert(due);
         }
         self.next_waiting();
-        if !std::mem::take(&mut self.keeps_turns) {
+        if !std::mem::take(&mut self.defers_new_quanta) {
             self.fair_queue.begin_pass();
             self.shared.confirmed_reads.begin_pass();
         }
@@ -111,7 +111,7 @@ impl<S: ShardStore> Host<S> {
             let mut next = self.next_shard;
             while let Some(id) = dirty.range(next..).next().or(dirty.first()).copied() {
                 if self.shared.out.fanned_out >= FAN_OUT_PER_POLL && self.shared.apply_bytes > 0 {
-                    self.keeps_turns = id > self.next_shard;
+                    self.defers_new_quanta = id > self.next_shard;
                     (self.interrupted, self.next_shard) = (true, id);
                     self.dirty.append(&mut dirty);
                     return self.hand_out(out);
@@ -136,7 +136,7 @@ impl<S: ShardStore> Host<S> {
         self.ticks
             .tick(&mut self.shards, &mut self.shared, &mut self.dirty);
         self.leadership_transfer
-            .go_on(&mut self.shards, &self.shared, &mut self.dirty);
+            .retry_transfers(&mut self.shards, &self.shared, &mut self.dirty);
         let shards = &mut self.shards;
         let settings = &self.shared.settings;
         self.shared.is_memory_full = self.pressure.measure(shards, settings);
@@ -201,7 +201,7 @@ impl<S: ShardStore> Host<S> {
                     other => out.push(other),
                 }
             }
-            leaving.shrink_to(LIST_KEEPS);
+            leaving.shrink_to(MAX_RETAINED_ITEMS);
             self.leaving = leaving;
         }
     }

@@ -68,12 +68,12 @@ impl<S: ShardStore> Host<S> {
             ToHost::DiskFull(full) => {
                 self.shared.disk_full = full;
                 self.refuse_waiting();
-                self.look_who_may_lead();
+                self.update_eligibility();
             }
             ToHost::MemoryShort => self.flush_largest(),
             ToHost::BetterNotLead(better_not) => {
-                self.shared.better_not_lead = better_not;
-                self.look_who_may_lead();
+                self.shared.declines_leadership = better_not;
+                self.update_eligibility();
             }
             ToHost::Gone { node } => self.node_is_gone(node),
             ToHost::Moved { shards } => self.leaders_changed(&shards),

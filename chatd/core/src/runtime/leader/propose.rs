@@ -182,7 +182,9 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let waited = |since| shared.now.mono_ms >= since + MAX_WAIT_MS;
         // Raft accepts no proposals during a leadership transfer, which is not a lack of WAL space.
-        if proposals.short_since_ms().is_some_and(waited) && !self.state.replica.is_handing_over() {
+        if proposals.short_since_ms().is_some_and(waited)
+            && !self.state.replica.is_transferring_leadership()
+        {
             self.refuse_without_wal_space(shared);
         }
     }

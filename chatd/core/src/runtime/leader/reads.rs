@@ -104,7 +104,8 @@ impl<S: ShardStore> Leading<'_, S> {
         let device = attach.device;
         let rate_limiter = &mut self.leader.rate_limiter;
         if attach.reattach.is_none()
-            && let Err(wait_ms) = rate_limiter.may_begin(&shared.settings, shared.now, user)
+            && let Err(wait_ms) =
+                rate_limiter.charge_session_start(&shared.settings, shared.now, user)
         {
             let often = "this user connects too often: try again later";
             let refusal = Refusal {

@@ -111,7 +111,7 @@ impl<S: ShardStore> Leading<'_, S> {
     /// Attaches a session read-only after its command has waited too long for WAL space.
     pub(super) fn attach_without_wal_space(&mut self, shared: &mut Shared, waiting: WaitingAttach) {
         // The connection may have been lost meanwhile.
-        if self.still_attaches(&waiting.attach) {
+        if self.take_pending_attach(&waiting.attach) {
             self.attach_to_read(shared, waiting.attach, waiting.cursor);
         }
     }
@@ -163,7 +163,7 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Whether the session still waits for this attachment, and has neither disconnected nor attached
     /// again. If so, the wait ends.
-    fn still_attaches(&mut self, attach: &Attach) -> bool {
+    fn take_pending_attach(&mut self, attach: &Attach) -> bool {
         let waits = self.leader.sessions.attaching.get(&attach.session) == Some(&attach.attachment);
         if waits {
             self.leader.sessions.attaching.remove(&attach.session);
@@ -192,7 +192,7 @@ impl<S: ShardStore> Leading<'_, S> {
         else {
             return;
         };
-        if !self.still_attaches(attach) {
+        if !self.take_pending_attach(attach) {
             return;
         }
         let user = attach.identity.user;
@@ -243,7 +243,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let told = Features::prepare_session(&mut cx, attach);
         self.stop_unless(told);
         shared.out.tell(session, ToSession::Attached(attached));
-        let (acked, gap) = has_already(attach, &resumed);
+        let (acked, gap) = acked_by_resume(attach, &resumed);
         let feed = Feed {
             user,
             device: attach.device,
@@ -411,7 +411,7 @@ impl<S: ShardStore> Leading<'_, S> {
             .leader
             .sessions
             .acks
-            .is_time(shared.now.mono_ms, &shared.settings)
+            .begin_batch_if_due(shared.now.mono_ms, &shared.settings)
         {
             // Deliveries wait behind these commands, whereas collected ACKs coalesce.
             const COMMANDS_PER_BATCH: usize = 4;
@@ -466,7 +466,7 @@ fn is_later(present: &Feed, hello_s: u32, first: u64) -> bool {
 
 /// Returns the event that a device acknowledges by attaching, and the end of its gap. Events in a gap
 /// were never delivered, so they are not acknowledged.
-fn has_already(attach: &Attach, resumed: &Resumed) -> (u64, u64) {
+fn acked_by_resume(attach: &Attach, resumed: &Resumed) -> (u64, u64) {
     match (attach.reattach, *resumed) {
         _ if !attach.foreground => (0, 0),
         // No leader has validated what the client acknowledged during the failover.

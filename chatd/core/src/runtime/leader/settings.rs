@@ -95,7 +95,8 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let votes = |it: &PlacedReplica| members.is_voter(ReplicaId(it.replica));
         if new.voters.len() != members.voters().len() || !new.voters.iter().all(votes) {
-            self.state.stop(settings::VOTES_ELSEWHERE.to_owned());
+            self.state
+                .stop(settings::MISSING_CLUSTER_CONFIGURATION.to_owned());
             return Ok(());
         }
         let voters = new.voters.iter_mut();

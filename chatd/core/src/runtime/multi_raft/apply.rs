@@ -117,7 +117,7 @@ impl<S: ShardStore> ReplicaState<S> {
             effects,
             done,
             rows,
-        }) = self.run(shared, &batch, (position, payload), max_rows, blocks)?
+        }) = self.run(shared, &batch, position, payload, max_rows, blocks)?
         else {
             self.unfinished = earlier_rows.map(|rows| Unfinished { rest: batch, rows });
             return Ok(Applied::Uncached);
@@ -173,13 +173,14 @@ impl<S: ShardStore> ReplicaState<S> {
         &mut self,
         shared: &mut Shared,
         batch: &Batch,
-        entry: (u64, &Bytes),
+        position: u64,
+        payload: &Bytes,
         max_rows: usize,
         blocks: bool,
     ) -> Result<Option<Step>, Unreadable> {
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(blocks);
         let mut effects = Vec::with_capacity(batch.items.len());
-        let done = run.entry(self.id, entry, batch, max_rows, |it| {
+        let done = run.entry(self.id, position, payload, batch, max_rows, |it| {
             effects.push(std::mem::take(it))
         });
         if run.missed_cache() {
@@ -188,7 +189,7 @@ impl<S: ShardStore> ReplicaState<S> {
         let done = done?;
         let writes = finish(run, shared);
         let rows = writes.len();
-        self.write(entry.0, writes);
+        self.write(position, writes);
         for effects in &effects {
             take_settings(&mut self.settings, effects);
         }
@@ -233,7 +234,8 @@ impl<S: ShardStore> ReplicaState<S> {
                     let max_rows = shared.settings.step_rows;
                     let done = run.entry(
                         self.id,
-                        (entry.position, payload),
+                        entry.position,
+                        payload,
                         &batch,
                         max_rows,
                         |effects| {

@@ -53,7 +53,7 @@ impl<S: ShardStore> Shard<S> {
         self.prefetch.waits(shared.now.mono_ms) || self.state.is_blocked() || self.lacks_memory
     }
 
-    fn has_applied(&mut self, position: u64) {
+    fn record_applied(&mut self, position: u64) {
         self.state.applied = position;
         self.state.replica.applied(position);
         self.prefetch = Prefetch::default();
@@ -78,7 +78,7 @@ impl<S: ShardStore> Shard<S> {
                     continue;
                 };
                 if last > self.state.applied || self.state.unfinished.is_some() {
-                    self.has_applied(last);
+                    self.record_applied(last);
                     continue;
                 }
             }
@@ -98,8 +98,8 @@ impl<S: ShardStore> Shard<S> {
             };
             let left = self.state.unfinished.as_ref().map(|it| it.rest.items.len());
             let leader = self.leader.as_mut();
-            let waiters = leader
-                .map(|it| it.take_waiters(shared, shard, (position, term), left.unwrap_or(0)));
+            let waiters =
+                leader.map(|it| it.take_waiters(shared, shard, position, term, left.unwrap_or(0)));
             if let Applied::Ran {
                 batch,
                 effects,
@@ -124,7 +124,7 @@ impl<S: ShardStore> Shard<S> {
                 continue;
             }
             shared.apply_bytes = shared.apply_bytes.saturating_sub(entry.payload_bytes());
-            self.has_applied(position);
+            self.record_applied(position);
             let replica = &self.state.replica;
             if self.leader.is_none() && replica.is_leader() && term == replica.term() {
                 let features = if replica.is_sole_voter() {

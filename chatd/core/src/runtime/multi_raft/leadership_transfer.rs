@@ -64,17 +64,18 @@ impl LeadershipTransfer {
             return;
         }
         self.give_back_ms = now_ms + GIVE_BACK_MS;
-        if self.look_who_may_lead(shards, shared, dirty) {
+        if self.update_eligibility(shards, shared, dirty) {
             let at_once = shards.len().div_ceil(GIVE_BACK_PART);
             let shards = shards.iter_mut();
-            let given = shards.filter_map(|(id, shard)| shard.give_back(now_ms).then_some(*id));
+            let given =
+                shards.filter_map(|(id, shard)| shard.transfer_to_preferred(now_ms).then_some(*id));
             dirty.extend(given.take(at_once));
         }
     }
 
     /// Decides whether this node declines to lead, and if so starts transfers, also for shards in which
     /// it was elected since the last check. Returns false if it declines.
-    pub(crate) fn look_who_may_lead<S: ShardStore>(
+    pub(crate) fn update_eligibility<S: ShardStore>(
         &mut self,
         shards: &mut BTreeMap<ShardId, Shard<S>>,
         shared: &Shared,
@@ -90,8 +91,11 @@ impl LeadershipTransfer {
             .is_memory_full
             .then(|| self.full_since_ms.unwrap_or(now_ms));
         let stays_full = self.full_since_ms.is_some_and(|it| now_ms >= it + FULL_MS);
-        let declines =
-            stays_full || shared.finishing || shared.disk_full || shared.better_not_lead || hangs;
+        let declines = stays_full
+            || shared.finishing
+            || shared.disk_full
+            || shared.declines_leadership
+            || hangs;
         // Earlier attempts are void: the node may be fit to lead again.
         self.open.clear();
         for (id, shard) in shards.iter_mut() {
@@ -100,12 +104,12 @@ impl LeadershipTransfer {
             shard.state.replica.decline(declines);
             self.open.extend(declines.then_some(*id));
         }
-        self.go_on(shards, shared, dirty);
+        self.retry_transfers(shards, shared, dirty);
         !declines
     }
 
     /// Retries the transfers that had no successor.
-    pub(crate) fn go_on<S: ShardStore>(
+    pub(crate) fn retry_transfers<S: ShardStore>(
         &mut self,
         shards: &mut BTreeMap<ShardId, Shard<S>>,
         shared: &Shared,
@@ -116,7 +120,7 @@ impl LeadershipTransfer {
                 return false;
             };
             dirty.insert(*id);
-            !shard.state.replica.hand_over(shared.finishing)
+            !shard.state.replica.transfer_leadership(shared.finishing)
         });
     }
 }

@@ -81,12 +81,12 @@ impl<S: ShardStore> Shard<S> {
 
     /// Starts a transfer to the preferred leader if that is ready, and returns whether it did. Without
     /// this, leadership would collect on the node with the longest uptime.
-    pub(crate) fn give_back(&mut self, now_ms: u64) -> bool {
+    pub(crate) fn transfer_to_preferred(&mut self, now_ms: u64) -> bool {
         let leader = self.leader.as_ref();
         let is_first = self.state.replica.term() == 1;
         leader.is_some_and(|leader| is_first || now_ms >= leader.since_ms + SETTLED_MS)
             && self.state.stopped.is_none()
-            && self.state.replica.give_back()
+            && self.state.replica.transfer_to_preferred()
     }
 
     /// Records that another node is down. Returns true if it held a replica and no leader is known now.
@@ -98,7 +98,7 @@ impl<S: ShardStore> Shard<S> {
         let Some(gone) = gone.filter(|_| self.state.stopped.is_none()) else {
             return false;
         };
-        self.state.replica.voter_is_gone(gone);
+        self.state.replica.mark_voter_down(gone);
         self.led_by().is_none()
     }
 

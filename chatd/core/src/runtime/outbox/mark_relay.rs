@@ -19,7 +19,7 @@ const MARKS_PER_MESSAGE: usize = 256;
 /// With this many confirmations, they are proposed without waiting for more.
 const FULL_CONFIRMS: usize = 2 * 1024;
 /// The most pending rows that are resent in one go.
-const REPEATED: usize = 1024;
+const MAX_RESENT_ROWS: usize = 1024;
 /// Delay before pending rows are sent again after a leader change. Many leaders change within a
 /// short time, and one scan then serves them all.
 const LEADER_CHANGE_DELAY_MS: u64 = 100;
@@ -56,7 +56,7 @@ impl MarkRelay {
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.extend(pending.iter().map(keyed));
         }
-        self.unconfirmed.take_if(|it| it.len() >= REPEATED);
+        self.unconfirmed.take_if(|it| it.len() >= MAX_RESENT_ROWS);
         for (destination, mark) in pending {
             let marks = self.out.entry(destination).or_default();
             marks.insert((mark.target, mark.user), mark);
@@ -134,9 +134,9 @@ impl MarkRelay {
         let from_the_start = after.is_none();
         let rows = match &self.unconfirmed {
             Some(known) => receipts::load_pending(store, known.values())?,
-            None => receipts::read_pending(store, after, REPEATED)?,
+            None => receipts::read_pending(store, after, MAX_RESENT_ROWS)?,
         };
-        if rows.len() == REPEATED {
+        if rows.len() == MAX_RESENT_ROWS {
             self.repeat_from = rows.last().cloned();
         } else if from_the_start {
             self.unconfirmed = Some(rows.iter().map(keyed).collect());
@@ -241,10 +241,10 @@ mod tests {
     /// The empty page after the last full one does not mean that nothing is pending.
     #[test]
     fn pending_rows_that_fill_a_page_are_sent_until_they_are_confirmed() {
-        let (mut relay, store) = (MarkRelay::default(), store_with(0..REPEATED as u64));
+        let (mut relay, store) = (MarkRelay::default(), store_with(0..MAX_RESENT_ROWS as u64));
         relay.begin(0);
         let pages = [(); 4].map(|()| resent(&mut relay, &store));
-        assert_eq!(pages, [REPEATED, 0, REPEATED, 0]);
+        assert_eq!(pages, [MAX_RESENT_ROWS, 0, MAX_RESENT_ROWS, 0]);
     }
 
     #[test]

@@ -343,7 +343,8 @@ impl Proposals {
     pub(crate) fn take(
         &mut self,
         now_ms: u64,
-        (position, term): (u64, u64),
+        position: u64,
+        term: u64,
         left: usize,
         lost: &mut Vec<Waiter>,
     ) -> Vec<Waiter> {

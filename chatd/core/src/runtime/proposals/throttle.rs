@@ -8,7 +8,7 @@ use chat_proto::error::{Code, Refusal};
 /// The burst, as the time in which the rate refills it.
 const BURST_MS: u64 = 200;
 /// An overdraft that would take longer to refill is forgiven.
-const MAX_DEBT_MS: u64 = 5_000;
+const MAX_OVERDRAFT_MS: u64 = 5_000;
 
 /// A leader's write throttle. It is off by default.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl Throttle {
             let cost_us = bytes() as u64 * 1_000_000 / rate.max(1);
             let since_us = now_ms.saturating_sub(BURST_MS) * 1_000;
             let until_us = self.spent_until_us.max(since_us) + cost_us;
-            self.spent_until_us = until_us.min((now_ms + MAX_DEBT_MS) * 1_000);
+            self.spent_until_us = until_us.min((now_ms + MAX_OVERDRAFT_MS) * 1_000);
         }
     }
 

@@ -10,7 +10,7 @@
 //! user who empties it waits for further pages.
 //!
 //! Bounds: a user has at most [`MAX_DEVICES`] device buckets, and one more evicts the fullest. A shard
-//! has at most [`MAX_LEFT`] more accounts than connected users. One more evicts the account without a
+//! has at most [`MAX_IDLE_ACCOUNTS`] more accounts than connected users. One more evicts the account without a
 //! session that the sweep visited longest ago, together with its overdraft.
 
 use chat_proto::ids::{DeviceId, UserId};
@@ -26,13 +26,13 @@ use crate::runtime::interface::HostSettings;
 /// The most devices of one user whose buckets are kept.
 const MAX_DEVICES: usize = 32;
 /// The most accounts that a shard keeps beyond one for each user with a session.
-pub(crate) const MAX_LEFT: usize = 16 * 1024;
+pub(crate) const MAX_IDLE_ACCOUNTS: usize = 16 * 1024;
 /// The catch-up rate, in units of [`cost::caught_up`]: about 20 MB/s, with a burst of 100 MB.
 const CATCH_UP: Rate = Rate::per_second(20_000, 100_000);
 /// The rate at which a user may start sessions. Each start costs a command and several reads.
 const HELLOS: Rate = Rate::per_second(10, 200);
 /// The number of accounts that the sweep visits whenever an account is created.
-const SWEPT: usize = 4;
+const SWEEP_ACCOUNTS: usize = 4;
 
 /// The token buckets of the users of one shard.
 #[derive(Debug, Default)]
@@ -159,7 +159,7 @@ impl UserRateLimiter {
     ///
     /// # Errors
     /// The time in ms until another session may start.
-    pub(crate) fn may_begin(
+    pub(crate) fn charge_session_start(
         &mut self,
         settings: &HostSettings,
         now: Now,
@@ -251,11 +251,14 @@ impl UserRateLimiter {
     }
 
     /// Forgets a few accounts that are full, and makes space for one more. The loop ends within one
-    /// round of the queue, because a full table has at least [`MAX_LEFT`] accounts without a session.
+    /// round of the queue, because a full table has at least [`MAX_IDLE_ACCOUNTS`] accounts without a session.
     fn sweep(&mut self, settings: &HostSettings, now: Now) {
         for looked_at in 0.. {
-            let is_full = self.users.len() >= MAX_LEFT + self.sessions.len();
-            let Some(user) = self.queue.pop_front_if(|_| is_full || looked_at < SWEPT) else {
+            let is_full = self.users.len() >= MAX_IDLE_ACCOUNTS + self.sessions.len();
+            let Some(user) = self
+                .queue
+                .pop_front_if(|_| is_full || looked_at < SWEEP_ACCOUNTS)
+            else {
                 return;
             };
             let account = self.users.get_mut(&user).expect("the queue names accounts");
@@ -302,10 +305,10 @@ mod tests {
         }
         assert_eq!(rate_limiter.len(), 1);
         rate_limiter.left(UserId(2));
-        for user in 1..=8 * MAX_LEFT as u64 {
+        for user in 1..=8 * MAX_IDLE_ACCOUNTS as u64 {
             rate_limiter.caught_up(&settings, now, UserId(user), 200_000);
         }
-        assert_eq!(rate_limiter.len(), MAX_LEFT + 99);
+        assert_eq!(rate_limiter.len(), MAX_IDLE_ACCOUNTS + 99);
         let mut there = (1..=100).filter(|user| *user != 2).map(UserId);
         assert!(there.all(|user| rate_limiter.waits_for_pages_ms(now, user).is_some()));
     }

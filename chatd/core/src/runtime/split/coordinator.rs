@@ -210,7 +210,7 @@ impl Coordinator {
             .or_else(|| self.retention_objection(topology));
         if tally.missing.is_none() {
             self.precedence
-                .waits_for_shards(now_ms, !self.aborted.is_empty());
+                .schedule_throttle(now_ms, !self.aborted.is_empty());
         } else if self.order.phase() == Phase::Flush {
             self.give_order(topology, Phase::Serve);
         }

@@ -52,7 +52,7 @@ impl Precedence {
     }
 
     /// Records that all replicas are ready, so only load delays the pause. An aborted pause has already shown that.
-    pub(super) fn waits_for_shards(&mut self, now_ms: u64, has_aborted: bool) {
+    pub(super) fn schedule_throttle(&mut self, now_ms: u64, has_aborted: bool) {
         let delay_ms = if has_aborted { 0 } else { THROTTLE_AFTER_MS };
         let from_ms = *self.throttle_from_ms.get_or_insert(now_ms + delay_ms);
         let until_ms = now_ms + THROTTLE_LEASE_MS;
@@ -81,7 +81,7 @@ mod tests {
         assert!(!precedence.delays_backups(0, Stage::Preparing));
         precedence.backup_runs(0);
         let states = [0, 5_000, 65_000, 90_000].map(|now_ms| {
-            precedence.waits_for_shards(now_ms, false);
+            precedence.schedule_throttle(now_ms, false);
             (
                 precedence.take_request(),
                 precedence.delays_backups(now_ms, Stage::Preparing),

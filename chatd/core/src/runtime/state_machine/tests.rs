@@ -33,7 +33,7 @@ fn store(rows: Vec<Write>) -> MemoryStore {
     store
 }
 
-fn read(over: &mut Over<'_, MemoryStore>, n: u8) -> Option<Bytes> {
+fn read(over: &mut OverlaidStore<'_, MemoryStore>, n: u8) -> Option<Bytes> {
     let mut found = None;
     let mut keep = |value: &[u8]| found = Some(Bytes::copy_from_slice(value));
     over.value(&key(n), &mut keep).unwrap();
@@ -54,7 +54,7 @@ proptest! {
         all.extend(above.iter().map(|(n, v)| write(*n, *v)));
         let flat = store(all);
         let mut cache = Cache::new(1);
-        let mut over = Over {
+        let mut over = OverlaidStore {
             uncached: None,
             members: None,
             store: &store_below,

@@ -43,7 +43,7 @@ impl Unsent {
             while let Some(cut) = self.0.pop_back_if(is_cut) {
                 wal_space.put_back(cut.bytes);
             }
-            wal_space.take_somehow(entry.payload.len());
+            wal_space.take_or_use_reserve(entry.payload.len());
         }
     }
 

@@ -149,7 +149,7 @@ impl WalSpace {
 
     /// Takes space for another leader's entry that was [found to fit](Self::fitting), from the reserve
     /// if necessary. Returns its worst-case size.
-    pub(super) fn take_somehow(&mut self, payload_bytes: usize) -> u64 {
+    pub(super) fn take_or_use_reserve(&mut self, payload_bytes: usize) -> u64 {
         if self.fits(payload_bytes) {
             self.take(payload_bytes)
         } else {

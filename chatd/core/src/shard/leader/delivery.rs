@@ -27,7 +27,7 @@ use chat_proto::{
 use smallvec::SmallVec;
 
 use crate::access::visible::{Visible, VisibleEvents};
-use crate::rpc::session::{LIST_KEEPS, ToSession};
+use crate::rpc::session::{MAX_RETAINED_ITEMS, ToSession};
 
 /// The most credits that a session can hold. Further grants are ignored.
 const MAX_CREDITS: u32 = 1 << 20;
@@ -282,7 +282,7 @@ impl Delivery {
         if feed.credits > 0 {
             want(&mut self.wanting, session, feed);
         }
-        keeps_up(&mut self.slow, session, feed, now_ms);
+        update_slow_timer(&mut self.slow, session, feed, now_ms);
     }
 
     /// Records a cumulative ACK. Returns `None` if it acknowledges nothing new.
@@ -308,7 +308,7 @@ impl Delivery {
             );
             return Err(Refusal::new(Code::OutOfRange, beyond));
         }
-        keeps_up(&mut self.slow, session, feed, now_ms);
+        update_slow_timer(&mut self.slow, session, feed, now_ms);
         if inbox_seq <= feed.acked {
             return Ok(None);
         }
@@ -441,7 +441,7 @@ impl Delivery {
         for (session, message) in self.out.drain(..) {
             each(session, message);
         }
-        self.out.shrink_to(LIST_KEEPS);
+        self.out.shrink_to(MAX_RETAINED_ITEMS);
         for session in self.pending.drain(..) {
             // The session may have been detached meanwhile, or its events may have left with a page.
             let Some(feed) = self.feeds.get_mut(&session) else {
@@ -476,7 +476,7 @@ fn fall_behind(
 }
 
 /// Restarts the slow-consumer timer after a CREDIT or ACK, or stops it if the session has credits.
-fn keeps_up(
+fn update_slow_timer(
     slow: &mut BTreeSet<(u64, SessionId)>,
     session: SessionId,
     feed: &mut Feed,

@@ -243,10 +243,7 @@ fn requests_for_a_node_that_does_not_read_come_back_before_the_link_breaks() {
     assert!(peers.send_to_node(B, &ToNode::Request(detach(A))));
     assert!(EACH_CLASS.iter().all(|of| peers.send_to_node(B, &of(8))));
     assert!(written(&peers, to_b).is_some(), "the link has broken");
-    assert!(matches!(
-        peers.forward(&asked, read(A, 1)),
-        Forwarded::There
-    ));
+    assert!(matches!(peers.forward(&asked, read(A, 1)), Forwarded::Sent));
 }
 
 /// Answers and events were lost without a word while heartbeats waited.

@@ -100,7 +100,7 @@ impl Process {
         let Some(running) = &mut self.running else {
             return;
         };
-        let ended = running.node.log.look_after(now.mono_ms, &mut out);
+        let ended = running.node.log.run_housekeeping(now.mono_ms, &mut out);
         if self.disk.is_off() {
             return;
         }

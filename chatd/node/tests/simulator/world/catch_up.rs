@@ -84,7 +84,7 @@ impl World {
         };
         let to = ToShard::new(&self.map, SHARD, request);
         let process = &mut self.nodes[at];
-        if let Forwarded::Here(to) = process.peers.forward(&InFlightRequests::default(), to) {
+        if let Forwarded::Local(to) = process.peers.forward(&InFlightRequests::default(), to) {
             process.tell_worker(SHARD, ToWorker::Host(ToHost::Session(to)));
         }
     }

@@ -180,7 +180,7 @@ impl World {
                 send: Box::new(send),
                 body: body::seal(body::SCHEME_MESSAGE, [1; 16], &[]),
             };
-            if let Forwarded::Here(to) = process.peers.forward(
+            if let Forwarded::Local(to) = process.peers.forward(
                 &InFlightRequests::default(),
                 ToShard::new(&self.map, shard, request),
             ) {

@@ -241,7 +241,8 @@ impl World {
             };
             let process = &mut self.nodes[at];
             if process.running.is_some()
-                && let Forwarded::Here(to) = process.peers.forward(&InFlightRequests::default(), to)
+                && let Forwarded::Local(to) =
+                    process.peers.forward(&InFlightRequests::default(), to)
             {
                 process.tell_worker(to.shard, ToWorker::Host(ToHost::Session(to)));
             }

@@ -64,7 +64,7 @@ pub(crate) fn send(
         permissions::apply::pace(shard, &access, changes)?;
     }
     let mut row = access.row;
-    attempt.in_turn(shard)?;
+    attempt.check_predecessor(shard)?;
     let mut head: GroupHead = shard.load(&group::head_key(group))?.unwrap_or_default();
     let mut outboxes = open(shard, &mut row, &mut head, changes)?;
     let msg_id = apply::next(shard, &mut head, Some(sender), send.after, changes)?;

@@ -147,7 +147,7 @@ fn create(found: &GroupRequest<'_>, plan: Plan) -> Stepped<Plan> {
     }
     check_name(&op.name)?;
     if relations::is_vacant(found.shard, found.actor)? {
-        return relations::vacant(&op.actor_name);
+        return relations::refuse_vacant_name(&op.actor_name);
     }
     // A new account of that name must not get the group's history.
     if op.imported_id != 0
@@ -413,7 +413,7 @@ fn named<'a>(found: &GroupRequest<'a>) -> Stepped<Vec<&'a frame::Member>> {
         check_name(&member.name)?;
         relations::check_open(found.shard, UserId(member.user).key())?;
         if relations::is_vacant(found.shard, UserId(member.user))? {
-            return relations::vacant(&member.name);
+            return relations::refuse_vacant_name(&member.name);
         }
         if !names(&found.op.app, &member.name, UserId(member.user)) {
             return refuse(
@@ -431,7 +431,7 @@ fn check_not_omitted(found: &GroupRequest<'_>, user: UserId, name: &str) -> Step
         && found.shard.context.rules.omits_erased_names()
         && load_erased(found.shard, user)?.is_some()
     {
-        return relations::vacant(&format!("id {}", user.0));
+        return relations::refuse_vacant_name(&format!("id {}", user.0));
     }
     Ok(())
 }

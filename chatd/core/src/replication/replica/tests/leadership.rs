@@ -14,7 +14,7 @@ fn a_leader_gives_its_place_to_one_that_has_all_of_the_log() {
             .is_some()
     );
     group.settle(&[3]);
-    group.member(1).replica.hand_over(true);
+    group.member(1).replica.transfer_leadership(true);
     group.settle(&[]);
     let leads = |member: &Member| member.replica.is_leader();
     assert_eq!(group.members.iter().position(leads), Some(1));
@@ -30,7 +30,7 @@ fn a_leader_does_not_give_its_place_to_one_that_is_gone() {
         group.on_their_way.retain(|it| it.to() != ReplicaId(3));
         group.settle(&[]);
     }
-    group.member(1).replica.hand_over(true);
+    group.member(1).replica.transfer_leadership(true);
     group.settle(&[]);
     let leads = |member: &Member| member.replica.is_leader();
     assert_eq!(group.members.iter().position(leads), Some(1));
@@ -42,7 +42,7 @@ fn leadership_is_not_transferred_to_a_dead_or_declining_replica() {
     for dies in [true, false] {
         let mut group = Group::led_by(2);
         group.member(1).replica.decline(!dies);
-        assert!(group.member(2).replica.give_back());
+        assert!(group.member(2).replica.transfer_to_preferred());
         group.take();
         group
             .on_their_way
@@ -66,7 +66,7 @@ fn leadership_does_not_return_to_a_replica_with_a_long_log_to_apply() {
         group.member(1).replica.applied(applied);
         (0..HEARTBEAT_TICKS).for_each(|_| group.member(2).replica.tick());
         group.settle(&[]);
-        group.member(2).replica.give_back();
+        group.member(2).replica.transfer_to_preferred();
         group.settle(&[]);
         assert_eq!(group.members[0].replica.is_leader(), leads);
     }
@@ -87,7 +87,7 @@ fn leadership_went_back_to_a_node_that_ends() {
             group.member(2).replica.tick();
             group.settle(&[]);
         }
-        group.member(2).replica.give_back()
+        group.member(2).replica.transfer_to_preferred()
     };
     assert!(!gives_back(true));
     assert!(gives_back(false));
@@ -99,9 +99,9 @@ fn leadership_is_not_given_back_to_a_replica_that_lacks_entries() {
     let mut group = Group::led_by(2);
     let proposed = group.member(2).replica.propose(Bytes::from_static(b"x"));
     group.take();
-    assert!(proposed.is_some() && !group.member(2).replica.give_back());
+    assert!(proposed.is_some() && !group.member(2).replica.transfer_to_preferred());
     group.settle(&[]);
-    assert!(group.member(2).replica.give_back());
+    assert!(group.member(2).replica.transfer_to_preferred());
 }
 
 /// Otherwise replicas with full disks would pass the leadership around for ever.
@@ -115,8 +115,8 @@ fn only_a_replica_that_ends_gives_leadership_to_one_that_declines_it() {
         group.member(2).replica.tick();
         group.settle(&[]);
     }
-    assert!(!group.member(2).replica.hand_over(false));
-    assert!(group.member(2).replica.hand_over(true));
+    assert!(!group.member(2).replica.transfer_leadership(false));
+    assert!(group.member(2).replica.transfer_leadership(true));
 }
 
 /// Without the failure report, the followers would refuse each other's votes for an election timeout.
@@ -124,7 +124,7 @@ fn only_a_replica_that_ends_gives_leadership_to_one_that_declines_it() {
 fn when_a_leaders_process_is_gone_another_one_leads_at_once() {
     let mut group = Group::led_by(1);
     for id in [2, 3] {
-        group.member(id).replica.voter_is_gone(ReplicaId(1));
+        group.member(id).replica.mark_voter_down(ReplicaId(1));
     }
     for _ in 0..=election::TICKS_APART {
         (2..=3).for_each(|id| group.member(id).replica.tick());
@@ -138,12 +138,12 @@ fn when_a_leaders_process_is_gone_another_one_leads_at_once() {
 #[test]
 fn a_successor_asked_once_before_the_other_knew_that_the_leader_is_gone() {
     let mut group = Group::led_by(2);
-    group.member(1).replica.voter_is_gone(ReplicaId(2));
+    group.member(1).replica.mark_voter_down(ReplicaId(2));
     for _ in 0..2 * election::TICKS_APART {
         assert!(!group.members[0].replica.is_leader());
         group.member(1).replica.tick();
         group.settle(&[]);
-        group.member(3).replica.voter_is_gone(ReplicaId(2));
+        group.member(3).replica.mark_voter_down(ReplicaId(2));
     }
     assert!(group.members[0].replica.is_leader());
 }
@@ -152,7 +152,7 @@ fn a_successor_asked_once_before_the_other_knew_that_the_leader_is_gone() {
 fn a_leader_that_ends_is_succeeded_even_if_all_others_decline() {
     let mut group = Group::led_by(2);
     (1..=MEMBERS).for_each(|id| group.member(id).replica.decline(true));
-    assert!(group.member(2).replica.hand_over(true));
+    assert!(group.member(2).replica.transfer_leadership(true));
     group.settle(&[]);
     assert!(group.member(3).replica.is_leader());
 }
@@ -162,7 +162,7 @@ fn a_leader_that_ends_is_succeeded_even_if_all_others_decline() {
 fn a_successor_that_answers_after_an_election_timeout_does_not_take_over() {
     for (silent_ticks, takes_over) in [(HEARTBEAT_TICKS, true), (ELECTION_TICKS + 1, false)] {
         let mut group = Group::led_by(2);
-        assert!(group.member(2).replica.give_back());
+        assert!(group.member(2).replica.transfer_to_preferred());
         for tick in 0..silent_ticks + HEARTBEAT_TICKS {
             group.member(2).replica.tick();
             group.take();
@@ -178,16 +178,16 @@ fn a_successor_that_answers_after_an_election_timeout_does_not_take_over() {
 #[test]
 fn a_transfer_ends_with_the_process_of_the_successor_and_the_next_goes_to_another() {
     let mut group = Group::led_by(2);
-    assert!(group.member(2).replica.hand_over(true));
+    assert!(group.member(2).replica.transfer_leadership(true));
     for _ in 0..10 {
         group.take();
         group.on_their_way.retain(|it| !it.hands_over());
         group.deliver();
     }
     let leader = &mut group.member(2).replica;
-    assert!(leader.is_handing_over());
-    leader.voter_is_gone(ReplicaId(3));
-    assert!(!leader.is_handing_over() && leader.hand_over(true));
+    assert!(leader.is_transferring_leadership());
+    leader.mark_voter_down(ReplicaId(3));
+    assert!(!leader.is_transferring_leadership() && leader.transfer_leadership(true));
     group.settle(&[]);
     assert!(group.member(1).replica.is_leader());
 }
@@ -196,7 +196,7 @@ fn a_transfer_ends_with_the_process_of_the_successor_and_the_next_goes_to_anothe
 #[test]
 fn the_second_in_the_succession_gives_the_first_its_time() {
     let mut group = Group::led_by(2);
-    group.member(3).replica.voter_is_gone(ReplicaId(2));
+    group.member(3).replica.mark_voter_down(ReplicaId(2));
     for tick in 0..=election::TICKS_APART {
         group.member(3).replica.tick();
         group.take();
@@ -211,7 +211,7 @@ fn who_is_gone_is_offered_no_segments() {
     let leader = &mut group.member(2).replica;
     let first = leader.store().first_position();
     leader.raft.raft.mut_prs().get_mut(3).unwrap().next_idx = first - 1;
-    leader.voter_is_gone(ReplicaId(3));
+    leader.mark_voter_down(ReplicaId(3));
     assert_eq!(leader.behind(), []);
 }
 
@@ -221,7 +221,7 @@ fn a_leader_that_ends_is_succeeded_by_one_that_does_not_decline_if_there_is_one(
     group.member(3).replica.decline(true);
     (0..HEARTBEAT_TICKS).for_each(|_| group.member(2).replica.tick());
     group.settle(&[]);
-    assert!(group.member(2).replica.hand_over(true));
+    assert!(group.member(2).replica.transfer_leadership(true));
     group.settle(&[]);
     assert!(group.member(1).replica.is_leader());
 }
@@ -234,9 +234,9 @@ fn leadership_is_not_handed_to_a_replica_that_needs_a_snapshot() {
     (0..HEARTBEAT_TICKS).for_each(|_| group.member(1).replica.tick());
     group.settle(&[]);
     let leader = &mut group.member(1).replica;
-    assert!(leader.hand_over(false));
+    assert!(leader.transfer_leadership(false));
     let first = leader.store().first_position();
     leader.raft.raft.mut_prs().get_mut(3).unwrap().next_idx = first - 1;
-    assert!(!leader.hand_over(false));
+    assert!(!leader.transfer_leadership(false));
     assert!(!leader.leadership.answered(&mut leader.raft, ReplicaId(3)));
 }

@@ -10,7 +10,7 @@ use chat_proto::{
 };
 
 use crate::rpc::request::{Request, ToShard};
-use crate::rpc::session::{Attach, Identity, LIST_KEEPS, Origin, ToSession};
+use crate::rpc::session::{Attach, Identity, MAX_RETAINED_ITEMS, Origin, ToSession};
 use crate::runtime::delivery::acks::Acks;
 use crate::runtime::fixtures::simulated::requests::history_get;
 use crate::runtime::fixtures::simulated::{Faults, Node, nth};
@@ -108,7 +108,7 @@ fn memory_is_released_after_a_burst() {
     }
     assert!(node.host.kept_effects() > 10_000);
     node.run(1_000);
-    assert!(node.host.kept_effects() <= 2 * LIST_KEEPS);
+    assert!(node.host.kept_effects() <= 2 * MAX_RETAINED_ITEMS);
 }
 
 #[test]

@@ -9,11 +9,11 @@ use chat_proto::{
     ids::{ClientId, SessionId, UserId},
 };
 
-use crate::base::bucket::MAX_DEBT_MS;
+use crate::base::bucket::MAX_OVERDRAFT_MS;
 use crate::rpc::cost;
 use crate::rpc::request::{Request, ToShard};
 use crate::runtime::fixtures::simulated::{Node, nth};
-use crate::runtime::rate_limit::user_rate_limiter::MAX_LEFT;
+use crate::runtime::rate_limit::user_rate_limiter::MAX_IDLE_ACCOUNTS;
 use crate::session::AppRateLimiter;
 
 /// Sends texts until one is refused as RATE_LIMITED. How many were taken.
@@ -70,7 +70,7 @@ fn waits_for_a_text(node: &mut Node, session: SessionId, mut req: u32) -> u64 {
             Body::Sent(_) => return node.now.mono_ms - begun,
             Body::Error(error) => {
                 assert_eq!(error.code, u32::from(Code::RateLimited.number()));
-                assert!(u64::from(error.retry_after_ms) <= MAX_DEBT_MS + 1);
+                assert!(u64::from(error.retry_after_ms) <= MAX_OVERDRAFT_MS + 1);
                 node.run(u64::from(error.retry_after_ms));
             }
             other => panic!("{other:?}"),
@@ -533,7 +533,7 @@ fn accounts_of_users_who_left_are_bounded() {
         let replacing = node.attach(name, 1, None);
         node.lose(replacing);
     }
-    for user in 0..MAX_LEFT as u64 + 500 {
+    for user in 0..MAX_IDLE_ACCOUNTS as u64 + 500 {
         let request = Request::Spent {
             session: nth(1_000_000 + user),
             user: UserId(1 + user),
@@ -548,7 +548,10 @@ fn accounts_of_users_who_left_are_bounded() {
         });
     }
     let accounts = node.host.accounts();
-    assert!((MAX_LEFT..=MAX_LEFT + 1).contains(&accounts), "{accounts}");
+    assert!(
+        (MAX_IDLE_ACCOUNTS..=MAX_IDLE_ACCOUNTS + 1).contains(&accounts),
+        "{accounts}"
+    );
 }
 
 #[test]

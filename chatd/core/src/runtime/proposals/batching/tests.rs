@@ -59,10 +59,10 @@ fn an_entry_answers_its_own_waiters_and_those_of_cut_entries_are_lost() {
     let in_flight = [proposed(5, 2, 1), proposed(6, 2, 2)];
     proposals.in_flight = in_flight.into();
     let mut lost = Vec::new();
-    assert!(reqs(&proposals.take(0, (4, 2), 0, &mut lost)).is_empty());
-    assert_eq!(reqs(&proposals.take(0, (5, 2), 0, &mut lost)), [1]);
+    assert!(reqs(&proposals.take(0, 4, 2, 0, &mut lost)).is_empty());
+    assert_eq!(reqs(&proposals.take(0, 5, 2, 0, &mut lost)), [1]);
     assert!(lost.is_empty());
-    assert!(reqs(&proposals.take(0, (6, 3), 0, &mut lost)).is_empty());
+    assert!(reqs(&proposals.take(0, 6, 3, 0, &mut lost)).is_empty());
     assert_eq!(reqs(&lost), [2]);
     assert!(proposals.in_flight.is_empty());
 }
@@ -206,7 +206,7 @@ fn waiters_are_taken_once_and_what_is_in_flight_stays_there() {
     assert!(proposals.take_waiters().is_empty());
     assert_eq!((proposals.queued(), proposals.own.bytes), (1, 3));
     let mut lost = Vec::new();
-    let waiters = proposals.take(0, (5, 2), 0, &mut lost);
+    let waiters = proposals.take(0, 5, 2, 0, &mut lost);
     assert_eq!((waiters.len(), reqs(&waiters).len(), lost.len()), (1, 0, 0));
 }
 
@@ -327,8 +327,8 @@ fn a_step_answers_its_own_waiters_and_the_rest_stay_in_flight() {
         waiters: (1..=5).map(waiter).collect(),
         ..proposed(5, 2, 0)
     });
-    assert_eq!(reqs(&proposals.take(0, (5, 2), 3, &mut Vec::new())), [1, 2]);
-    assert_eq!(reqs(&proposals.take(0, (5, 2), 2, &mut Vec::new())), [3]);
+    assert_eq!(reqs(&proposals.take(0, 5, 2, 3, &mut Vec::new())), [1, 2]);
+    assert_eq!(reqs(&proposals.take(0, 5, 2, 2, &mut Vec::new())), [3]);
     assert_eq!(reqs(&proposals.take_all()), [4, 5]);
 }
 
@@ -347,7 +347,7 @@ fn background_rows_in_flight_are_limited_and_requests_pass_them() {
     assert!(proposals.push(Flush {}, Bytes::new(), waiter(1)).is_ok());
     assert_eq!(propose(&mut proposals), 1);
     let first = &proposals.in_flight[0];
-    proposals.take(0, (first.position, first.term), 0, &mut Vec::new());
+    proposals.take(0, first.position, first.term, 0, &mut Vec::new());
     assert!(proposals.has_more(0));
     assert_eq!(propose(&mut proposals), 3);
 }
@@ -362,7 +362,7 @@ fn the_window_grows_with_slow_commits_and_shrinks_with_one_fast_commit() {
                 ..proposed(1, 1, 1)
             };
             proposals.in_flight.push_back(sample);
-            proposals.take(took_ms, (1, 1), 0, &mut Vec::new());
+            proposals.take(took_ms, 1, 1, 0, &mut Vec::new());
         }
         proposals.window_rows(&settings) / settings.entry_rows()
     };
@@ -383,7 +383,7 @@ fn a_shard_that_is_never_idle_notices_slower_commits() {
         proposals.propose(&mut copy, now, 0, &settings, &mut wal_space);
         now.mono_ms += took_ms;
         let place = (proposals.in_flight[0].position, proposals.in_flight[0].term);
-        proposals.take(now.mono_ms, place, 0, &mut Vec::new());
+        proposals.take(now.mono_ms, place.0, place.1, 0, &mut Vec::new());
     }
     assert_eq!(proposals.commit_ms(), 40);
 }

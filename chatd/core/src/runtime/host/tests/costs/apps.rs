@@ -53,6 +53,6 @@ fn a_large_group_in_a_small_app() -> (Node, u64) {
     create(&mut node, bob, 1, names("m", 1_000));
     let group = created(&mut node, bob, 1).group;
     node.lose(bob);
-    node.run(MAX_DEBT_MS + 2_000);
+    node.run(MAX_OVERDRAFT_MS + 2_000);
     (node, group)
 }

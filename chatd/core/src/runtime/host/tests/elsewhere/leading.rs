@@ -211,7 +211,7 @@ fn a_node_that_ends_waits_only_if_somebody_is_there_to_take_over() {
     let mut leads = OneOfThree::leads();
     leads.host.finish();
     leads.run(200);
-    assert!(leads.host.is_handing_over());
+    assert!(leads.host.is_transferring_leadership());
 
     // It counts who is there, finds nobody, and leads on until it counts again.
     let waits_after = |ms| {
@@ -222,13 +222,13 @@ fn a_node_that_ends_waits_only_if_somebody_is_there_to_take_over() {
         leads
             .host
             .leads(ShardId(0))
-            .then(|| leads.host.is_handing_over())
+            .then(|| leads.host.is_transferring_leadership())
     };
     assert!([500, 1_000, 1_500].map(waits_after).contains(&Some(false)));
 
     let mut alone = crate::runtime::fixtures::simulated::Node::new(1, 1);
     alone.host.finish();
-    assert!(!alone.host.is_handing_over());
+    assert!(!alone.host.is_transferring_leadership());
 }
 
 /// Under load, a write is pending at every check.
@@ -242,7 +242,7 @@ fn a_disk_that_is_always_busy_does_not_hang_while_it_writes() {
     leadership_transfer.wrote(9_000);
     for (now_ms, may_lead) in [(10_000, true), (12_000, false)] {
         shared.now.mono_ms = now_ms;
-        let may = leadership_transfer.look_who_may_lead(&mut shards, &shared, &mut dirty);
+        let may = leadership_transfer.update_eligibility(&mut shards, &shared, &mut dirty);
         assert_eq!(may, may_lead);
     }
 }
