@@ -18,13 +18,13 @@ mod yaml;
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf};
 
+use self::table::{Row, TABLE};
+use self::value::Raw;
+
 pub use check::Mode;
 pub use reference::reference;
 pub use table::Settings;
 pub use value::{LogFormat, Loss, RestoreMode};
-
-use self::table::{Row, TABLE};
-use self::value::Raw;
 
 /// The prefix of the environment variables.
 const PREFIX: &str = "CHATD_";

@@ -5,6 +5,11 @@
 //! valid. A read distinguishes a slot that was never written from one that is unreadable.
 //!
 //! Known limit: a checkpoint is written in one piece, and grows by about 200 bytes per segment.
+//!
+//! Invariants:
+//! - A checkpoint covers all records before the first lsn that it needs, and only durable ones.
+//! - It names only files and replicas whose numbers have been given out.
+//! - A slot decodes to the checkpoint that was written.
 
 use crate::{
     plant::{Planted, is_planted},
@@ -79,9 +84,33 @@ pub(crate) fn write(
     checkpoint: &Checkpoint,
     plant: Planted,
 ) -> io::Result<()> {
+    check(checkpoint);
+    debug_assert_eq!(
+        decode(&encode(checkpoint)),
+        Slot::Valid(Box::new(checkpoint.clone()))
+    );
     let file = open_or_create(storage, slot_of(checkpoint, plant))?;
     file.write_at(&encode(checkpoint), 0)?;
     file.sync()
+}
+
+/// Asserts the invariants of a checkpoint that is written, or with which a log starts.
+fn check(it: &Checkpoint) {
+    debug_assert!(
+        it.first_lsn <= it.lsn + 1 && it.lsn <= it.synced_lsn,
+        "{it:?} leaves a gap"
+    );
+    debug_assert!(
+        it.first_file <= it.next_file,
+        "{it:?} names an unknown file"
+    );
+    debug_assert!(
+        it.replicas
+            .all
+            .keys()
+            .all(|key| key.replica < it.replicas.next_replica),
+        "{it:?} names an unknown replica"
+    );
 }
 
 fn slot_of(checkpoint: &Checkpoint, plant: Planted) -> &'static str {
@@ -98,6 +127,7 @@ pub(crate) fn settle(
     plant: Planted,
 ) -> io::Result<()> {
     let file = open_or_create(storage, slot_of(checkpoint, plant))?;
+    check(checkpoint);
     let bytes = read_bytes(&*file)?;
     match decode(&bytes) {
         Slot::Valid(found) if found.generation == checkpoint.generation => {

@@ -1,5 +1,5 @@
 //! The load-shedding policy, which turns overload signals into actions. It has no clock and no I/O;
-//! `overload/monitor.rs` measures the signals and applies the actions.
+//! `monitor` measures the signals and applies the actions.
 //!
 //! | Signal | Measured as | Raised | Shed | Full |
 //! | --- | --- | --- | --- | --- |

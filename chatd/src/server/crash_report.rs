@@ -24,10 +24,9 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use serde::{Deserialize, Serialize};
-
 use chat_admin::ShardReport;
 use chat_node::startup::Panicked;
+use serde::{Deserialize, Serialize};
 
 use crate::base::watchdog::Ended;
 

@@ -1,5 +1,6 @@
-use super::*;
 use std::fs;
+
+use super::*;
 
 fn flags(pairs: &[(&str, &str)]) -> Vec<(String, String, String)> {
     pairs

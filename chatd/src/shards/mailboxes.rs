@@ -20,11 +20,11 @@ use chat_node::peers::Peers;
 use chat_proto::ids::{NodeId, SessionId, ShardId, UserId};
 use chatd_core::rpc::session::ToSession;
 
+use self::mailbox::{Holder, lock, weight};
+
 mod mailbox;
 
 pub(crate) use mailbox::{Bounds, Mailbox, Signal, Spending, Spent, app_hash};
-
-use self::mailbox::{Holder, lock, weight};
 
 const STRIPES: usize = 64;
 /// The maximum number of closed sessions whose cost is kept for the next overload check.

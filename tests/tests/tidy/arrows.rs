@@ -143,8 +143,12 @@ const NEEDED: &[(&str, &[&str])] = &[
 /// What only some modules of a crate may name: (crate's folder, crate, modules).
 const RESTRICTED_IMPORTS: &[(&str, &str, &[&str])] = &[
     // The shards' threads watch the engine's calls; the server opens the directory; backups copy segments.
-    ("chatd", "logstore", &["backup", "shards", "server"]),
-    ("chatd/core", "raft", &["replica"]),
+    (
+        "chatd",
+        "logstore",
+        &["object_storage/backup", "shards", "server"],
+    ),
+    ("chatd/core", "raft", &["replication/replica"]),
     ("logstore", "memmap2", &["mmap"]),
 ];
 
@@ -231,7 +235,7 @@ pub(crate) fn of_crate(folder: &str) -> impl Iterator<Item = &'static Source> {
 pub(crate) type Module = Vec<String>;
 
 /// The paths that a source names by `crate::` and `super::`, from the crate's root.
-fn named_paths(source: &Source) -> Vec<Module> {
+pub(crate) fn named_paths(source: &Source) -> Vec<Module> {
     let part = |c: char| c.is_alphanumeric() || c == '_' || c == '$' || c == ':';
     let mut paths = Vec::new();
     for (at, _) in source.code.match_indices("crate::") {
@@ -289,8 +293,8 @@ fn expand(text: &str, base: &[String], into: &mut Vec<Module>) -> usize {
 }
 
 /// A crate's files, and which of the others each uses: by a path, or by a method that the other
-/// adds to a type of a third.
-pub(crate) fn arrows(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
+/// adds to a type of a third. With `follows_exports`, a re-exported name counts for the file that has it.
+pub(crate) fn arrows(folder: &str, follows_exports: bool) -> BTreeMap<Module, BTreeSet<Module>> {
     let sources: Vec<_> = of_crate(folder)
         .filter(|source| source.modules.first().is_some_and(|first| first != "bin"))
         .collect();
@@ -301,17 +305,25 @@ pub(crate) fn arrows(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
     }
     let mut added: BTreeMap<&str, &Module> = BTreeMap::new();
     for source in &sources {
-        let names = added_methods(&source.code).into_iter();
+        let blocks = implemented_types(&source.code).into_iter();
+        let names = blocks.flat_map(|(_, block)| functions(block));
         let only_here = names.filter(|name| defined[name] == 1);
         added.extend(only_here.map(|name| (name, &source.modules)));
     }
+    let exporters = sources.iter().filter(|_| follows_exports);
+    let exports: BTreeMap<_, _> = exporters.flat_map(|it| re_exports(it)).collect();
     let mut arrows = BTreeMap::new();
     for source in &sources {
         let paths = named_paths(source).into_iter().filter_map(|path| {
+            let prefixes = (1..=path.len()).map(|length| &path[..length]);
+            let path = prefixes
+                .filter_map(|it| exports.get(it))
+                .next_back()
+                .unwrap_or(&path);
             let modules = (1..=path.len()).rev().map(|length| path[..length].to_vec());
             modules.into_iter().find(|module| files.contains(module))
         });
-        // Only within a room are types added to; elsewhere the name is that of another method.
+        // Methods are added only within a top-level module. Elsewhere the name is that of another method.
         let is_near = |used: &&Module| used[0] == source.modules[0];
         let called = calls(&source.code).filter_map(|name| added.get(name).copied());
         let called = called.filter(is_near).cloned();
@@ -319,6 +331,29 @@ pub(crate) fn arrows(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
         arrows.insert(source.modules.clone(), used.collect());
     }
     arrows
+}
+
+/// The names that a source re-exports from its own folder, each with its longer path.
+fn re_exports(source: &Source) -> Vec<(Module, Module)> {
+    let mut paths = Vec::new();
+    for keyword in [
+        "
+pub use ",
+        "
+pub(crate) use ",
+        "
+pub(super) use ",
+    ] {
+        for rest in source.code.split(keyword).skip(1) {
+            expand(
+                rest.trim_start_matches("self::"),
+                &source.modules,
+                &mut paths,
+            );
+        }
+    }
+    let short = |path: &Module| [&source.modules, &path[path.len() - 1..]].concat();
+    paths.into_iter().map(|it| (short(&it), it)).collect()
 }
 
 fn word(text: &str) -> &str {
@@ -340,8 +375,8 @@ fn calls(code: &str) -> impl Iterator<Item = &str> {
         .map(|(name, _)| name)
 }
 
-/// Methods that a file adds to types of other files.
-fn added_methods(code: &str) -> Vec<&str> {
+/// The types of other files to which a file adds methods, each with its block.
+pub(crate) fn implemented_types(code: &str) -> Vec<(&str, &str)> {
     let mut added = Vec::new();
     for block in code.split("\nimpl").skip(1) {
         let block = block.split("\n}\n").next().unwrap_or(block);
@@ -357,7 +392,7 @@ fn added_methods(code: &str) -> Vec<&str> {
             .iter()
             .any(|kind| has_word(code, &format!("{kind} {name}")));
         if !head.contains(" for ") && !is_own {
-            added.extend(functions(block));
+            added.push((name, block));
         }
     }
     added
@@ -391,7 +426,7 @@ pub(crate) fn find_cycle(
 fn a_file_stands_above_all_that_it_uses() {
     let mut circles = Vec::new();
     for (folder, package) in CRATES {
-        let arrows = arrows(folder);
+        let arrows = arrows(folder, false);
         let mut done = BTreeSet::new();
         for module in arrows.keys() {
             if let Some(found) = find_cycle(module, &arrows, &mut Vec::new(), &mut done) {
@@ -406,11 +441,11 @@ fn a_file_stands_above_all_that_it_uses() {
 fn restricted_crates_are_imported_only_by_their_modules() {
     for (folder, used, allowed_modules) in RESTRICTED_IMPORTS {
         for source in of_crate(folder) {
-            let module_name = source.modules.first().map_or("lib", String::as_str);
+            let module = source.modules.join("/");
             let names = has_word(&source.code, &format!("{used}::"))
                 || source.code.contains(&format!("use {used}"));
             assert!(
-                !names || allowed_modules.contains(&module_name),
+                !names || allowed_modules.iter().any(|it| module.starts_with(it)),
                 "{}: only {allowed_modules:?} may name {used}",
                 source.path
             );
@@ -457,7 +492,12 @@ fn methods_that_a_file_adds_to_a_type_of_another_are_its_own() {
     let code = "\nimpl<S: Store> Leading<'_, S> {\n    fn one() {}\n    pub fn two<T>() {}\n}\n\
                 \nstruct Own;\nimpl Own {\n    fn three() {}\n}\n\
                 \nimpl Trait for Other {\n    fn four() {}\n}\n";
-    assert_eq!(added_methods(code), ["one", "two"]);
+    let blocks = implemented_types(code).into_iter();
+    assert!(
+        blocks
+            .flat_map(|(_, block)| functions(block))
+            .eq(["one", "two"])
+    );
     let called: Vec<_> = calls("a.one(); b.field; c::two(); x.three::<T>(); 1.0").collect();
     assert_eq!(called, ["one"]);
 }

@@ -1,42 +1,29 @@
-//! Checks the layers of `chatd-core`: the features stand on the rest, and on each other without a cycle.
+//! Checks the layers of the core and of the daemon: imports point down, and folders form no cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    arrows::{Module, arrows, find_cycle, of_crate},
+    arrows::{Module, arrows, find_cycle, implemented_types, named_paths, of_crate},
     tree::has_word,
 };
 
 const CORE: &str = "chatd/core";
 
-/// The only files that may name a feature from outside the features.
-const DISPATCH_TABLES: &[&str] = &[
-    "command",
-    "command/outbox",
-    "features",
-    "features/acting",
-    "features/caches",
-    "features/follow_up",
-    "features/leader",
-    "features/lookup",
-    "features/outbox",
-    "features/scan",
-    "features/screening",
-    "host/requests",
-    "message/between_shards",
-    "message/parts",
-    "peer/schema",
-    "peer/service_schema",
-    "request",
-    "request/reads",
-    "request/reroute",
-    "service",
-    "session/parts",
+/// The top-level modules of a crate, lowest first.
+const LAYERS: [(&str, &str); 2] = [
+    (
+        CORE,
+        "base replication schema access rpc shard session features runtime",
+    ),
+    (
+        "chatd",
+        "base settings telemetry shards object_storage peer workers edge http server",
+    ),
 ];
 
 /// The files outside `access/` that may open a body, each with the reason why it needs no `visible`.
 const OPEN_BODIES: &[(&str, &str)] = &[
-    ("conversation/fact", "it indexes the command's own body"),
+    ("shard/fact", "it indexes the command's own body"),
     (
         "features/groups/apply/roster",
         "it reads the kind of the command's own body",
@@ -52,59 +39,72 @@ const OPEN_BODIES: &[(&str, &str)] = &[
     ),
     ("features/search/scan", "it returns only positions"),
     (
-        "host/delivery/effects",
+        "runtime/leader/effects",
         "nothing has changed an event that was just appended",
     ),
     ("session/hook", "it reads the session's own request"),
     ("shard/redaction", "it removes content from the disk"),
 ];
 
-fn is_table(module: &Module) -> bool {
-    DISPATCH_TABLES.contains(&&*module.join("/"))
-}
-
-fn feature_of(module: &Module) -> Option<Module> {
-    (module.first()? == "features" && !is_table(module)).then(|| module[..2].to_vec())
-}
-
 #[test]
-fn only_dispatch_tables_name_features_from_outside() {
-    let arrows = arrows(CORE);
-    assert_eq!(
-        arrows.keys().filter(|it| is_table(it)).count(),
-        DISPATCH_TABLES.len()
-    );
-    for (file, used) in arrows
-        .iter()
-        .filter(|(it, _)| !is_table(it) && feature_of(it).is_none())
-    {
-        let is_model = ["access", "conversation", "rows"].contains(&&*file[0]);
-        let above = used
-            .iter()
-            .find(|it| feature_of(it).is_some() || is_model && it[0] == "features");
-        assert_eq!(
-            above, None,
-            "{file:?} names a feature: move what both need to conversation/ or rows/, or use a dispatch table"
-        );
+fn no_import_points_to_a_higher_layer() {
+    for (folder, layers) in LAYERS {
+        let layers = Vec::from_iter(layers.split(' '));
+        // The crate's root stands above all layers, so its re-exports hide nothing.
+        let rank = |path: &Module| layers.iter().position(|it| *it == path[0]);
+        let mut found = BTreeSet::new();
+        for source in of_crate(folder).filter(|it| !it.modules.is_empty()) {
+            found.insert(source.modules[0].as_str());
+            for used in named_paths(source) {
+                assert!(
+                    rank(&used).is_some() && rank(&used) <= rank(&source.modules),
+                    "{} uses {}: move what it needs down, or the code that needs it up",
+                    source.path,
+                    used.join("::")
+                );
+            }
+        }
+        assert_eq!(found, BTreeSet::from_iter(layers));
     }
 }
 
+/// A lower layer could call such a method without any import.
 #[test]
-fn feature_folders_form_no_cycle() {
-    let mut folders: BTreeMap<Module, BTreeSet<Module>> = BTreeMap::new();
-    for (file, used) in arrows(CORE) {
-        if let Some(own) = feature_of(&file) {
-            let others = used.iter().filter_map(feature_of).filter(|it| *it != own);
-            folders.entry(own.clone()).or_default().extend(others);
+fn no_layer_adds_methods_to_the_types_of_another() {
+    for (folder, _) in LAYERS {
+        for source in of_crate(folder) {
+            let imports = named_paths(source);
+            for (name, _) in implemented_types(&source.code) {
+                let foreign = imports.iter().find(|it| {
+                    it[0] != source.modules[0] && it.last().is_some_and(|it| it == name)
+                });
+                assert_eq!(foreign, None, "{}: write a function instead", source.path);
+            }
         }
     }
-    assert!(folders.values().any(|it| !it.is_empty()));
-    let mut done = BTreeSet::new();
-    for folder in folders.keys() {
-        assert_eq!(
-            find_cycle(folder, &folders, &mut Vec::new(), &mut done),
-            None
-        );
+}
+
+/// An entry of a folder is a file `x.rs` together with its own folder `x/`.
+#[test]
+fn the_entries_of_a_folder_form_no_cycle() {
+    for folder in [CORE, "chatd/node", "chatd", "e2e"] {
+        let mut entries: BTreeMap<Module, BTreeSet<Module>> = BTreeMap::new();
+        for (file, used) in arrows(folder, true) {
+            for used in used {
+                let shared = file.iter().zip(&used).take_while(|(a, b)| a == b).count();
+                if shared < file.len().min(used.len()) {
+                    entries.entry(used[..=shared].to_vec()).or_default();
+                    let from = entries.entry(file[..=shared].to_vec()).or_default();
+                    from.insert(used[..=shared].to_vec());
+                }
+            }
+        }
+        assert!(!entries.is_empty(), "{folder} has no imports");
+        let mut done = BTreeSet::new();
+        for entry in entries.keys() {
+            let cycle = find_cycle(entry, &entries, &mut Vec::new(), &mut done);
+            assert_eq!(cycle, None, "in {folder}");
+        }
     }
 }
 
@@ -122,7 +122,7 @@ fn bodies_are_opened_in_access_or_with_a_reason() {
 /// Rows are written through `Changes`, so this keeps every write of a feature in one place.
 #[test]
 fn only_the_apply_files_of_a_feature_write_rows() {
-    let of_features = of_crate(CORE).filter(|it| feature_of(&it.modules).is_some());
+    let of_features = of_crate(CORE).filter(|it| it.path.contains("/features/"));
     let mut writers = of_features
         .filter(|it| has_word(&it.code, "mut Changes"))
         .peekable();

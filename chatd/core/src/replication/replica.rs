@@ -13,13 +13,20 @@
 //! A replica accepts messages from any sender, because its leader may be a member that it does not know
 //! yet.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use chat_proto::ids::{ReplicaId, ShardId};
 use raft::{
     Config, RawNode, StateRole,
     eraftpb::{Entry, EntryType, Message, MessageType},
 };
-use std::collections::VecDeque;
+
+use self::leadership::Leadership;
+use self::message::SenderStatus;
+use self::raft_storage::RaftStorage;
+use super::store::{HardState, LogEntry, ShardStore};
+use crate::base::plant::is_planted;
 
 mod election;
 mod leadership;
@@ -28,12 +35,6 @@ pub(crate) mod message;
 mod progress;
 mod raft_storage;
 mod reconfigure;
-
-use self::leadership::Leadership;
-use self::message::SenderStatus;
-use self::raft_storage::RaftStorage;
-use super::store::{HardState, LogEntry, ShardStore};
-use crate::base::plant::is_planted;
 
 pub(crate) use election::{ELECTION_TICKS, HEARTBEAT_TICKS};
 pub(crate) use members::MemberChange;

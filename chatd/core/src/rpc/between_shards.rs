@@ -1,6 +1,6 @@
 //! The messages that one shard's leader sends to another's.
 
-pub mod channel;
+pub mod head;
 pub mod size;
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use chat_proto::{
 };
 use prost::Message as _;
 
-use self::channel::ChannelHead;
+use self::head::ChannelHead;
 use self::size::SizeReport;
 use super::capacity::Capacity;
 use crate::replication::topology::placement::Placement;

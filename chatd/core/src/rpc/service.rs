@@ -16,7 +16,6 @@ use self::media::{MediaQuery, MediaRows};
 use self::moderation::Reports;
 use self::queues::{Batch, QueueStatus};
 use self::ranking::{Policy, Sample};
-
 use crate::base::level::Feature;
 use crate::schema::command;
 use crate::schema::command::backup::{

@@ -9,14 +9,13 @@ use chat_proto::{
     limits::Limits,
 };
 
+use super::parts::{Part, PartEpoch};
 use super::restriction::Restriction;
 use super::service::Reply;
 use super::verdict::Verdict;
 use super::voice::Audio;
 use crate::access::visible::VisibleEvents;
 use crate::base::level::{Feature, Level};
-
-use super::parts::{Part, PartEpoch};
 
 /// The authenticated identity of a session, from its token.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,8 @@
-//! The tables that pass each frame, command, outbox entry, fact and read to its feature. No other module of the
-//! core chooses among the features.
+//! The tables that pass each frame, command, outbox entry, fact and read to its feature.
 
 pub mod acting;
 pub(super) mod commands;
-pub(crate) mod deliver;
+mod deliver;
 mod follow_up;
 pub(crate) mod frames;
 pub mod lookup;
@@ -11,4 +10,4 @@ mod outbox;
 pub(crate) mod reads;
 pub mod scan;
 pub(crate) mod screening;
-pub(crate) mod soft_state;
+pub(super) mod soft_state;

@@ -92,6 +92,10 @@ impl<S: ShardStore> ReplicaState<S> {
     /// Hides the runs below the stored retention floor.
     pub(super) fn hide_expired(&mut self) -> Result<(), Unreadable> {
         let retention_limit = progress::progress(self.replica.store())?.expired_through;
+        debug_assert!(
+            retention_limit <= self.applied.max(self.replica.store().flushed()),
+            "only applied entries expire"
+        );
         if !is_planted!(ShowsExpiredRows) {
             self.replica.store_mut().hide_through(retention_limit);
         }

@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     pub(super) receipts: Pace,
     pub(crate) counters: Counters,
     pub(super) out: Outbound,
-    pub(super) effects: Vec<Effect>,
+    effects: Vec<Effect>,
 }
 
 impl Shared {

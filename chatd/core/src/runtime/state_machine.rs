@@ -3,6 +3,7 @@
 //! reads, and never changes a result.
 
 mod cache;
+mod invariants;
 mod written;
 
 use std::{
@@ -16,14 +17,12 @@ use chat_proto::ids::{InboxKey, ShardId};
 
 use self::written::Written;
 use super::dispatch::commands::step;
-use crate::replication::placement::map::SYSTEM;
 use crate::replication::store::{
     CachedRead as _, Direction, Key, Range, ReadRows as _, Row, ShardStore, UncachedRead,
     Unreadable, Value, Write,
 };
 use crate::schema::command::{Batch, Command, Item};
-use crate::schema::rows::division::keeps_shard_row;
-use crate::schema::rows::{Division, Owner, family, keys};
+use crate::schema::rows::{family, keys};
 use crate::schema::settings::Settings;
 use crate::schema::view::{self, Context, Rows, View};
 use crate::shard::changes::Changes;
@@ -179,22 +178,11 @@ impl<'a, S: ShardStore> Run<'a, S> {
         }
         let shard = View::new(context, &self.over, self.settings.as_ref());
         step(&shard, command, &mut self.changes)?;
+        if cfg!(debug_assertions) {
+            invariants::check(&shard, command, &self.changes);
+        }
         self.largest_command_rows = self.largest_command_rows.max(self.changes.writes.len());
         for write in self.changes.writes.drain(..) {
-            debug_assert!(
-                family::of(write.key.family)
-                    .is_some_and(|it| (it.owner == Owner::Shard) == (write.key.inbox == 0)),
-                "the table of families does not declare {:?}",
-                write.key
-            );
-            debug_assert!(
-                self.settings
-                    .as_ref()
-                    .is_none_or(|it| may_write(it, context.shard, &write.key)),
-                "{:?} does not belong to shard {}",
-                write.key,
-                context.shard
-            );
             if write.key.family == family::SETTINGS {
                 self.settings = None;
             }
@@ -212,18 +200,6 @@ impl<'a, S: ShardStore> Run<'a, S> {
             cache.put(&write.key, write.value.as_ref().map(|it| &it.header[..]));
         }
         writes
-    }
-}
-
-/// Whether a shard may write a key. A split hides other keys, and shard 0, never sealed, must have nothing to drain.
-fn may_write(settings: &Settings, shard: ShardId, key: &Key) -> bool {
-    if shard == SYSTEM {
-        return family::of(key.family).is_some_and(|it| it.division != Division::Emptied);
-    }
-    match key.inbox {
-        _ if settings.epoch <= 1 => true,
-        0 => keeps_shard_row(key, &settings.map().keys_of(shard)),
-        inbox => settings.map().shard_of(InboxKey(inbox)) == shard,
     }
 }
 

@@ -3,11 +3,12 @@
 //!
 //! Known limit: an app whose clients all connect to one node gets only that node's share.
 
-use chat_proto::error::{Code, Refusal};
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
 };
+
+use chat_proto::error::{Code, Refusal};
 
 use crate::base::bucket::{Bucket, Rate};
 use crate::rpc::cost;

@@ -3,6 +3,11 @@
 //!
 //! A plan is stored under its oldest input and is never deleted, because a replica may execute it
 //! at any later time. No command reads the runs themselves, which differ between replicas.
+//!
+//! Invariants:
+//! - Merges and expiries are numbered without gaps, and no field of [`Progress`] but `closed_users` ever falls.
+//! - `purged_through <= expired_through <= planned_through`, so only hidden rows are dropped.
+//! - Only flushed runs expire, and no merge crosses the low-water mark.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +98,8 @@ pub(crate) fn flush(shard: &View<'_>, changes: &mut Changes) {
 
 /// Stores a plan. It drops hidden rows if its inputs have expired.
 pub(crate) fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> Stepped<()> {
-    let mut progress = advance(shard, merge.number)?;
+    let old = progress(shard)?;
+    let mut progress = advance(old, merge.number)?;
     let mut stored = StoredPlan {
         inputs: merge.inputs.clone(),
         rewrite_through: merge.rewrite_through,
@@ -146,6 +152,7 @@ pub(crate) fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> S
     }
     progress.planned_through = progress.planned_through.max(output.position);
     changes.put(run_key(PLAN, plan.inputs[0]), &stored);
+    check_step(&old, &progress);
     put_progress(&progress, changes);
     Ok(())
 }
@@ -171,7 +178,8 @@ fn keep_latest_time(
 
 /// Raises the retention low-water mark. The caller hides the runs before it applies the next entry.
 pub(crate) fn expire(shard: &View<'_>, expire: &Expire, changes: &mut Changes) -> Stepped<()> {
-    let mut progress = advance(shard, expire.number)?;
+    let old = progress(shard)?;
+    let mut progress = advance(old, expire.number)?;
     if !(progress.expired_through + 1..shard.context.position).contains(&expire.through) {
         return refuse(
             Code::InvalidArgument,
@@ -182,6 +190,7 @@ pub(crate) fn expire(shard: &View<'_>, expire: &Expire, changes: &mut Changes) -
     progress.expired_at = shard.context.position;
     progress.planned_through = progress.planned_through.max(expire.through);
     progress.ids_before_ms = progress.ids_before_ms.max(expire.ids_before_ms);
+    check_step(&old, &progress);
     put_progress(&progress, changes);
     Ok(())
 }
@@ -194,8 +203,7 @@ pub(crate) fn count_closed_users(shard: &View<'_>, by: i32, changes: &mut Change
     Ok(())
 }
 
-fn advance(shard: &View<'_>, number: u64) -> Stepped<Progress> {
-    let progress = progress(shard)?;
+fn advance(progress: Progress, number: u64) -> Stepped<Progress> {
     if number != progress.number + 1 {
         return refuse(
             Code::InvalidArgument,
@@ -205,8 +213,19 @@ fn advance(shard: &View<'_>, number: u64) -> Stepped<Progress> {
     Ok(Progress { number, ..progress })
 }
 
+fn check_step(old: &Progress, new: &Progress) {
+    debug_assert!(
+        new.number == old.number + 1
+            && new.planned_through >= old.planned_through
+            && new.expired_through >= old.expired_through
+            && new.purged_through >= old.purged_through
+            && new.ids_before_ms >= old.ids_before_ms,
+        "{new:?} does not follow {old:?}"
+    );
+}
+
 fn put_progress(progress: &Progress, changes: &mut Changes) {
-    assert!(
+    debug_assert!(
         progress.purged_through <= progress.expired_through
             && progress.expired_through <= progress.planned_through
             && progress.expired_through <= progress.expired_at,

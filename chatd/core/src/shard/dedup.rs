@@ -3,18 +3,25 @@
 //! A repeated id gets its first answer before any other check, even if the sender has since lost the right
 //! to send. An id below the retention low-water mark gets TOO_OLD whether or not its row still exists, so
 //! that replicas agree.
+//!
+//! Invariants:
+//! - The command that first answers an id writes exactly one row for it, together with its other writes.
+//! - A repeated command appends no event and no outbox entry, and never replaces that row.
+//! - No row is written for an id below its home's low-water mark, or from the future.
 
 use chat_proto::{
     error::Code,
-    ids::{ClientId, InboxKey, UserId},
+    ids::{ClientId, InboxKey, MsgId, UserId},
     limits::ID_AHEAD_MS,
 };
 
+use super::changes::Changes;
 use crate::access::digests::{self, Subject};
 use crate::access::{masks, relations};
 use crate::schema::rows::group::group_key_at;
+use crate::schema::rows::keys::OpAnswer;
 use crate::schema::rows::keys::{self, Answered, Values as _};
-use crate::schema::rows::progress::{self, Progress};
+use crate::schema::rows::progress::{Progress, progress};
 use crate::schema::view::{Stepped, View, client_id, refuse};
 
 /// A client id that is being deduplicated at its home, which is the receiver's inbox or the group.
@@ -32,11 +39,6 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// The key of the answer.
-    pub(crate) fn key(&self) -> crate::replication::store::Key {
-        keys::dedup(self.home, self.sender, self.id)
-    }
-
     /// Looks up what the shard has recorded for an id.
     ///
     /// A clock that was ahead can leave the shard's low-water mark in the future, and no new id could pass it. Recent
@@ -55,21 +57,11 @@ impl Attempt {
         Ok(row.map_or(Recalled::Nothing, Recalled::Answer))
     }
 
-    /// The value for `Answered::position`.
-    pub(crate) fn position(&self, shard: &View<'_>) -> Stepped<u64> {
-        let is_below_low_water_mark = self.id.unix_ms() < progress::progress(shard)?.ids_before_ms;
-        Ok(if is_below_low_water_mark {
-            shard.context.position
-        } else {
-            0
-        })
-    }
-
     /// Returns the first answer if the id is a repeat. Refuses an id that is too old, from the future or
     /// reused.
     pub(crate) fn first_answer(&self, shard: &View<'_>) -> Stepped<Option<Answered>> {
         let ms = self.id.unix_ms();
-        let progress = progress::progress(shard)?;
+        let progress = progress(shard)?;
         let recalled = self.recall(shard, &progress, self.id)?;
         if matches!(recalled, Recalled::TooOld) {
             return too_old();
@@ -91,6 +83,37 @@ impl Attempt {
             self.check_predecessor(shard)?;
         }
         Ok(None)
+    }
+
+    /// Stores the first answer of an id that [`Self::first_answer`] has admitted, and returns it.
+    pub(crate) fn record(
+        &self,
+        shard: &View<'_>,
+        seq: u64,
+        msg_id: MsgId,
+        op: Option<OpAnswer>,
+        changes: &mut Changes,
+    ) -> Stepped<Answered> {
+        let ms = self.id.unix_ms();
+        debug_assert!(
+            ms >= self.dedup_before_ms,
+            "an id below the low-water mark was admitted"
+        );
+        debug_assert!(!ahead(shard, ms), "an id from the future was admitted");
+        let is_below_low_water_mark = ms < progress(shard)?.ids_before_ms;
+        let answered = Answered {
+            seq,
+            msg_id: msg_id.0,
+            digest: self.digest,
+            op,
+            position: if is_below_low_water_mark {
+                shard.context.position
+            } else {
+                0
+            },
+        };
+        changes.put(keys::dedup(self.home, self.sender, self.id), &answered);
+        Ok(answered)
     }
 
     /// Checks a request against the first one with its id.
@@ -128,7 +151,7 @@ impl Attempt {
         } else {
             !ahead(shard, previous.unix_ms())
                 && matches!(
-                    self.recall(shard, &progress::progress(shard)?, previous)?,
+                    self.recall(shard, &progress(shard)?, previous)?,
                     Recalled::Nothing
                 )
         };

@@ -82,7 +82,7 @@ pub(crate) fn next(
     }
     let next = MsgId::new(ms, here, counter);
     if rules.ids_rise_per_shard() {
-        assert!(next.0 > last.msg_id, "{next} is below its shard's last id");
+        debug_assert!(next.0 > last.msg_id, "{next} is below its shard's last id");
         changes.put_last(next);
     } else {
         unused::take(&mut last, next, clock_ms);

@@ -9,9 +9,15 @@
 //! Each destination may have `outbox_bytes` of unconfirmed entries, each counted with its body and
 //! [`ROW_BYTES`]. A command that would exceed this gets OVERLOADED and writes nothing. Lists of devices
 //! and of members are exempt.
+//!
+//! Invariants:
+//! - The rows of an outbox are exactly those after `confirmed`, up to `last`. Their bytes are `bytes()`.
+//! - A confirmation deletes only rows that exist, and no entry leaves before its handshake has ended.
+//! - The entries that leave are consecutive, and begin after the last confirmed one.
 
 use bytes::Bytes;
 use chat_proto::{error::Code, ids::ShardId};
+use logstore_types::key::Key;
 use prost::Message as _;
 use smallvec::SmallVec;
 
@@ -55,6 +61,7 @@ impl Outboxes {
                     handshake: incarnation.earlier > 0,
                     ..OutboxState::default()
                 });
+            check_state(&state);
             states.push((destination, state));
         }
         states.sort_unstable_by_key(|(destination, _)| *destination);
@@ -124,7 +131,7 @@ impl Outboxes {
         state.sum_bytes += bytes;
         row.sum_bytes = state.sum_bytes;
         let header = changes.encode(&row);
-        assert!(
+        debug_assert!(
             header.len() <= MAX_VALUE_BYTES,
             "an outbox entry of {} bytes",
             header.len()
@@ -160,7 +167,7 @@ impl Outboxes {
     /// Writes the states.
     pub(crate) fn finish(&self, changes: &mut Changes) {
         for (destination, state) in &self.states {
-            changes.put(keys::outbox_state(*destination), state);
+            put_state(keys::outbox_state(*destination), state, changes);
         }
     }
 }
@@ -189,7 +196,7 @@ pub(crate) fn confirm(
         return Ok(());
     }
     drop_rows(shard, destination, &mut state, row, changes)?;
-    changes.put(key, &state);
+    put_state(key, &state, changes);
     Ok(())
 }
 
@@ -214,7 +221,7 @@ pub(crate) fn incarnation(
             state.last
         };
         state.handshake = true;
-        changes.put(*key, &state);
+        put_state(*key, &state, changes);
     }
     changes.put(
         keys::incarnation(),
@@ -251,7 +258,7 @@ pub(crate) fn handshake(
             // The rest follows when the destination is asked again.
             let part = state.confirmed + MAX_CONFIRMED_ROWS;
             drop_rows(shard, destination, &mut state, part, changes)?;
-            changes.put(key, &state);
+            put_state(key, &state, changes);
             return Ok(());
         }
         drop_rows(shard, destination, &mut state, row, changes)?;
@@ -260,8 +267,26 @@ pub(crate) fn handshake(
     // them.
     state.shift += applied.saturating_sub(state.cut);
     state.handshake = false;
-    changes.put(key, &state);
+    put_state(key, &state, changes);
     Ok(())
+}
+
+fn put_state(key: Key, state: &OutboxState, changes: &mut Changes) {
+    check_state(state);
+    changes.put(key, state);
+}
+
+/// Asserts the invariants of a state that is read or written.
+fn check_state(state: &OutboxState) {
+    debug_assert!(
+        state.confirmed <= state.last && state.cut <= state.last,
+        "{state:?} is beyond its last row"
+    );
+    debug_assert_eq!(
+        state.confirmed == state.last,
+        state.bytes() == 0,
+        "only an empty outbox has no bytes: {state:?}"
+    );
 }
 
 fn drop_rows(
@@ -274,6 +299,10 @@ fn drop_rows(
     // Each row has the running sum of bytes, so only the newest confirmed one is read.
     let newest = keys::outbox(destination, upto);
     let sum = shard.load::<OutboxRow>(&newest)?.map(|row| row.sum_bytes);
+    debug_assert!(
+        state.confirmed < upto && upto <= state.last && sum.is_some(),
+        "row {upto} is not in {state:?}"
+    );
     for row in state.confirmed + 1..=upto {
         changes.delete(keys::outbox(destination, row));
     }
@@ -376,6 +405,12 @@ pub(crate) fn entries(
         if !items.is_empty() && bytes > byte_budget {
             break;
         }
+        debug_assert_eq!(
+            key.number(2),
+            from + items.len() as u64,
+            "a row of {state:?} is missing"
+        );
+        debug_assert!(key.number(2) <= state.last, "a row is beyond {state:?}");
         let number = state.wire(key.number(2));
         items.push(OutboxItem {
             deliver: deliver(number, entry.effect),

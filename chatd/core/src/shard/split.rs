@@ -1,6 +1,16 @@
 //! Applies the commands of a doubling: its steps in shard 0, and the seal and the Split in every other shard.
+//!
+//! Invariants:
+//! - A shard is sealed only while its outboxes and pending marks are empty, and it adds none while it is sealed.
+//! - Within an epoch, a later order replaces an earlier one, and never the reverse.
+//! - Only a Split changes a shard's map. It doubles the map once and removes the seal.
+//! - A shard keeps half of the keys that it or its parent had.
+//! - The attempts of a split never fall, and a doubled map is never cancelled.
 
-use chat_proto::{error::Code, ids::ShardId};
+use chat_proto::{
+    error::Code,
+    ids::{InboxKey, ShardId},
+};
 
 use super::backup::{self, put_settings};
 use super::changes::Changes;
@@ -8,7 +18,7 @@ use super::{purge, topology};
 use crate::base::plant::is_planted;
 use crate::replication::placement::map::SYSTEM;
 use crate::replication::store::{Range, Unreadable};
-use crate::replication::topology::split::SplitStep;
+use crate::replication::topology::split::{SplitProgress, SplitStep, Stage};
 use crate::schema::command::backup::Backups;
 use crate::schema::command::split::Split;
 use crate::schema::rows::keys::{self, OutboxState, Values};
@@ -30,6 +40,11 @@ pub(crate) fn step(shard: &View<'_>, step: &SplitStep, changes: &mut Changes) ->
     let Some(new) = old.after_step(step) else {
         return Ok(());
     };
+    debug_assert!(
+        may_follow(&old.split_progress(), &step.next),
+        "{step:?} does not follow {:?}",
+        old.split
+    );
     if new.doublings != old.doublings {
         if obstacle(shard)?.is_some() {
             return Ok(());
@@ -38,6 +53,18 @@ pub(crate) fn step(shard: &View<'_>, step: &SplitStep, changes: &mut Changes) ->
     }
     topology::put(&old, new, changes);
     Ok(())
+}
+
+fn may_follow(old: &SplitProgress, new: &SplitProgress) -> bool {
+    use Stage::{Ended, Preparing, Splitting, Trimming};
+    match (old.stage(), new.stage()) {
+        (before, after) if before == after => new.attempt >= old.attempt,
+        (Ended, Preparing)
+        | (Preparing, Splitting | Ended)
+        | (Splitting, Trimming)
+        | (Trimming, Preparing | Ended) => new.attempt > old.attempt,
+        _ => false,
+    }
 }
 
 pub(crate) fn seal(shard: &View<'_>, order: &SplitOrder, changes: &mut Changes) -> Stepped<()> {
@@ -91,6 +118,12 @@ pub(crate) fn split(shard: &View<'_>, split: Split, changes: &mut Changes) -> St
         return Ok(());
     }
     let (first, last) = map.keys_of(here).into_inner();
+    debug_assert!(
+        [first, last]
+            .iter()
+            .all(|it| old.map().shard_of(InboxKey(*it)).0 == (here.0 - 1) % old.map().count() + 1),
+        "shard {here} would take keys of another parent"
+    );
     changes.put(
         trimming::key(),
         &Trimming {

@@ -1,7 +1,7 @@
 //! Sends the events of a channel's announcement to a node once, however many of its shards have members.
 
 use chat_proto::ids::ShardId;
-use chatd_core::rpc::between_shards::channel::ChannelHead;
+use chatd_core::rpc::between_shards::head::ChannelHead;
 use chatd_core::rpc::between_shards::{ShardMessage, ShardPayload};
 use chatd_core::rpc::peer::{NoFrame, ToNode};
 

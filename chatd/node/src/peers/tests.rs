@@ -598,7 +598,7 @@ fn links_follow_the_members_of_the_topology() {
 #[test]
 fn a_head_for_many_shards_is_sent_in_full_once_on_each_connection() {
     use chat_proto::ids::GroupId;
-    use chatd_core::rpc::between_shards::channel::ChannelHead;
+    use chatd_core::rpc::between_shards::head::ChannelHead;
     let head = |version: u64, shard: u16| {
         let payload = ShardPayload::ChannelHead(ChannelHead {
             group: GroupId(version / 2),

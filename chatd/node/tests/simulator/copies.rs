@@ -111,7 +111,13 @@ impl Copies {
         } else if was.last > is.last {
             self.happened.once(Event::Shortened);
         }
-        let everywhere = || process.worker(shard).unwrap().host().min_matched_index(shard);
+        let everywhere = || {
+            process
+                .worker(shard)
+                .unwrap()
+                .host()
+                .min_matched_index(shard)
+        };
         if is.serves
             && is.flushed > was.flushed
             && now.first <= is.flushed

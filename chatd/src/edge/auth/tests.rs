@@ -1,9 +1,10 @@
 mod providers;
 
-use super::*;
-use crate::settings::signer::By;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode, jwk::Jwk};
 use serde_json::{Value, json};
+
+use super::*;
+use crate::settings::signer::By;
 
 const NOW: Now = Now {
     mono_ms: 0,

@@ -1,6 +1,7 @@
+use proptest::prelude::*;
+
 use super::*;
 use crate::shards::mailboxes::Bounds;
-use proptest::prelude::*;
 
 fn wheel() -> (Arc<Sessions>, Heartbeat, u64) {
     let sessions = Arc::new(Sessions::new(chat_proto::ids::NodeId(1), Bounds::default()));

@@ -1,5 +1,6 @@
-use super::*;
 use proptest::prelude::*;
+
+use super::*;
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]

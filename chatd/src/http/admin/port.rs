@@ -17,7 +17,6 @@ use std::{
 };
 
 use axum::Router;
-pub(crate) use profile::{ADMIN, Authenticated, CONNECTIONS, Caller, Profile};
 use tokio::{net::TcpListener, sync::Semaphore, task::AbortHandle, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
@@ -25,6 +24,8 @@ use self::activity::Activity;
 use self::connection::Port;
 use crate::telemetry::metrics::{Metrics, Reason};
 use crate::telemetry::refusals::causes;
+
+pub(crate) use profile::{ADMIN, Authenticated, CONNECTIONS, Caller, Profile};
 
 /// The pause after `accept` fails, and between two searches for a connection to evict.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

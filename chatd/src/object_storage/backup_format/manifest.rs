@@ -2,6 +2,10 @@
 //!
 //! The object has two lines of JSON. The first has the format and the checksum of the second, and keeps
 //! that form in every future format. In an encrypted backup the second line is an envelope.
+//!
+//! Invariants:
+//! - A manifest lists shard 0 and a whole map, which its doublings divide evenly.
+//! - It is written in a format and at a feature level that this version reads.
 
 use std::{
     collections::BTreeMap,
@@ -120,6 +124,11 @@ impl Manifest {
         }
     }
 
+    fn has_map(&self) -> bool {
+        (2..=usize::from(MAX_SHARD) + 1).contains(&self.shards.len())
+            && self.doublings <= self.shard_count().trailing_zeros()
+    }
+
     /// The number of shards, without the system shard.
     pub(crate) fn shard_count(&self) -> u16 {
         u16::try_from(self.shards.len() - 1).expect("decoding checks the number")
@@ -138,6 +147,14 @@ impl Manifest {
     }
 
     pub(in crate::object_storage) fn encode(&self) -> Vec<u8> {
+        debug_assert!(
+            self.has_map() && self.level <= Level::SUPPORTED.0,
+            "no restore reads {self:?}"
+        );
+        debug_assert!(
+            !self.layout.is_format_1 || self.layout.key.is_none(),
+            "format 1 has no key"
+        );
         let mut body = serde_json::to_string(self).expect("texts and numbers");
         if let Some(key) = &self.layout.key {
             let envelope = key.seal(&manifest_path(self.layout.cluster, &self.id), body.into());
@@ -197,9 +214,10 @@ impl Manifest {
                 manifest.version
             );
         }
-        let has_shards = (2..=usize::from(MAX_SHARD) + 1).contains(&manifest.shards.len());
-        let has_map = has_shards && manifest.doublings <= manifest.shard_count().trailing_zeros();
-        ensure!(has_map, "{CORRUPT}: it has no valid number of shards");
+        ensure!(
+            manifest.has_map(),
+            "{CORRUPT}: it has no valid number of shards"
+        );
         Ok(manifest)
     }
 }

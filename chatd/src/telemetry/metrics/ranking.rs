@@ -47,7 +47,7 @@ const GAUGES: [(&str, &str); 5] = [
 ];
 
 fn values(model: &RankingModel) -> [Option<f64>; GAUGES.len()] {
-    let evaluation = evaluation(&model);
+    let evaluation = evaluation(model);
     let interval = evaluation.and_then(|it| it.gain_interval);
     [
         Some(model.sends as f64),

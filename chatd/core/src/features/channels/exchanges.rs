@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chat_proto::ids::{GroupId, ShardId, mix64};
 
-use crate::rpc::between_shards::channel::ChannelHead;
+use crate::rpc::between_shards::head::ChannelHead;
 
 /// One side's checksums, by the other shard.
 #[derive(Debug, Default)]

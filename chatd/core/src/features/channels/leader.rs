@@ -22,7 +22,7 @@ use crate::base::plant::is_planted;
 use crate::replication::router;
 use crate::replication::store::{ShardStore, Unreadable};
 use crate::rpc::between_shards::ShardPayload;
-use crate::rpc::between_shards::channel::ChannelHead;
+use crate::rpc::between_shards::head::ChannelHead;
 use crate::rpc::page::{ChannelFrom, Page};
 use crate::rpc::parts::{Part, PartEpoch};
 use crate::rpc::session::{Origin, ToSession};

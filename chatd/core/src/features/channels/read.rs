@@ -16,7 +16,7 @@ use crate::access::{
 };
 use crate::features::mentions;
 use crate::replication::store::{Direction, Key, Range, ReadRows, Row, Unreadable};
-use crate::rpc::between_shards::channel::ChannelHead;
+use crate::rpc::between_shards::head::ChannelHead;
 use crate::rpc::page::{ChannelFrom, Page, cursor_at};
 use crate::rpc::parts::{ChannelList, PART_BYTES, SortedPage};
 use crate::schema::rows::channel::{Index, MembersSeq, index_key, members_applied_key};

@@ -236,19 +236,13 @@ fn apply(
         changes.put_bytes(group::group_key(group), row, None);
         changes.put(group::head_key(group), &head);
     }
-    let answered = Answered {
-        seq: head.seq,
-        msg_id: msg_id.0,
-        digest: op.digest,
-        position: attempt.position(shard)?,
-        op: Some(OpAnswer {
-            name: plan.row.name.clone(),
-            members: plan.row.members,
-            role: plan.role,
-            epoch: plan.row.epoch,
-        }),
+    let answer = OpAnswer {
+        name: plan.row.name.clone(),
+        members: plan.row.members,
+        role: plan.role,
+        epoch: plan.row.epoch,
     };
-    changes.put(attempt.key(), &answered);
+    let answered = attempt.record(shard, head.seq, msg_id, Some(answer), changes)?;
     state(shard, &answered, false, &plan.row, changes)
 }
 

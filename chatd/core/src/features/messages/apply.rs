@@ -116,14 +116,7 @@ pub(crate) fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Step
         let stored = changes.encode_header(&header);
         append_event(shard, changes, receiver, head, header, stored, body);
     }
-    let answered = Answered {
-        seq,
-        msg_id: msg_id.0,
-        digest: send.digest,
-        op: None,
-        position: attempt.position(shard)?,
-    };
-    changes.put(attempt.key(), &answered);
+    let answered = attempt.record(shard, seq, msg_id, None, changes)?;
     if !notes {
         let copy = SentCopy {
             sender: sender.0,

@@ -109,14 +109,7 @@ pub(crate) fn commit(shard: &View<'_>, op: &Operation, changes: &mut Changes) ->
         let ids = [op.action.target, committed.msg_id.0].map(|id| id..=id);
         purge::schedule_texts(shard, ids, changes)?;
     }
-    let answered = Answered {
-        seq: committed.group_seq,
-        msg_id: committed.msg_id.0,
-        digest: op.digest,
-        op: None,
-        position: attempt.position(shard)?,
-    };
-    changes.put(attempt.key(), &answered);
+    let answered = attempt.record(shard, committed.group_seq, committed.msg_id, None, changes)?;
     changes.answer(permit, Answer::Sent(build_answer(op, &answered, false)));
     Ok(())
 }

@@ -1,5 +1,17 @@
 //! The presence subscriptions of a shard's sessions, and what each session was last told.
 
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Excluded, Unbounded},
+};
+
+use chat_proto::{
+    frame::{self, PresenceState},
+    ids::{SessionId, ShardId, UserId},
+};
+
+use super::watchers::watch_hash;
+
 /// What a session knows about one user in its subscription.
 #[derive(Clone, Copy, Debug)]
 struct Known {
@@ -152,15 +164,3 @@ impl Subscriptions {
         })
     }
 }
-
-use std::{
-    collections::BTreeMap,
-    ops::Bound::{Excluded, Unbounded},
-};
-
-use chat_proto::{
-    frame::{self, PresenceState},
-    ids::{SessionId, ShardId, UserId},
-};
-
-use super::state::watch_hash;

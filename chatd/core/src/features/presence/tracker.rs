@@ -9,8 +9,8 @@ use chat_proto::{
     ids::{SessionId, ShardId, UserId, mix64},
 };
 
-use super::state::{Present, REFRESH_MS, Watcher};
 use super::subscriptions::Subscriptions;
+use super::watchers::{Present, REFRESH_MS, Watcher};
 use crate::base::level::{Feature, Level};
 use crate::base::pace::Pace;
 use crate::base::time::Now;

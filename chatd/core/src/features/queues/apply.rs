@@ -77,7 +77,7 @@ impl<'a> Queue<'a> {
 
     /// Writes the queue's state, and wakes its dispatcher.
     pub(crate) fn close(self, changes: &mut Changes) {
-        assert!(
+        debug_assert!(
             self.state.cursor <= self.state.last,
             "the cursor is at an event"
         );
@@ -119,7 +119,7 @@ impl<'a> Queue<'a> {
             return Ok(false);
         };
         let number = key.number(8);
-        assert!(
+        debug_assert!(
             number <= self.stored_last,
             "a queue has no event beyond its last"
         );

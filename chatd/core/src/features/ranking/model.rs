@@ -95,7 +95,7 @@ pub fn into_change(mut model: RankingModel, id: u64, unix_ms: u64) -> RankingCha
     model.changes.insert(0, id);
     model.changes.truncate(CHANGES_KEPT);
     RankingChange {
-        model: model,
+        model,
         replaces,
         delete: false,
     }

@@ -88,7 +88,7 @@ impl<'a> Book<'a> {
             seen,
             version: old.version,
         };
-        assert!(
+        debug_assert!(
             mark.seen <= mark.delivered && mark.delivered >= old.delivered,
             "marks never fall, and what was seen was delivered"
         );

@@ -2,9 +2,10 @@
 //!
 //! This module affects only the timing and the choice of a successor. Raft stays safe whatever it does.
 
+use std::collections::BTreeSet;
+
 use chat_proto::ids::ReplicaId;
 use raft::{RawNode, StateRole};
-use std::collections::BTreeSet;
 
 use super::election::{self, ELECTION_TICKS};
 use super::raft_storage::RaftStorage;

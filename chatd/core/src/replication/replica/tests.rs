@@ -1,7 +1,8 @@
 //! Tests three replicas in one thread. Each test decides when messages arrive and syncs complete.
 
-use proptest::prelude::*;
 use std::collections::VecDeque;
+
+use proptest::prelude::*;
 
 use super::*;
 use crate::replication::store::RaftLog as _;

@@ -1,4 +1,8 @@
 //! Decides which runs expire under an age limit and a size limit.
+//!
+//! Invariants:
+//! - Only the oldest visible runs expire, and none while retention is paused.
+//! - A run expires only if one is older than the age limit, or the shard exceeds its share of the size limit.
 
 use std::ops::Range;
 
@@ -129,6 +133,17 @@ impl Layout {
         };
         expiring.end = expiring.clone().find(is_cached).unwrap_or(expiring.end);
         let flushed_ms = self.flushed_ms(expiring.clone().next_back()?);
+        debug_assert!(!retention.is_paused && expiring.start == self.visible().start);
+        debug_assert!(
+            retention
+                .bytes
+                .is_some_and(|it| self.size().bytes > it.max(retention.share_bytes))
+                || retention.age_ms.is_some_and(|age| self
+                    .visible()
+                    .filter_map(|it| self.flushed_ms(it))
+                    .any(|ms| ms + age <= now_ms)),
+            "no limit of {retention:?} is exceeded"
+        );
         let runs = &self.planned[expiring];
         let newest_id_ms = runs.iter().filter_map(|run| run.highest_ms).max();
         let ids_before_ms = newest_id_ms.map_or(0, |ms| ms.saturating_add(1));

@@ -1,4 +1,8 @@
 //! Applies outbox entries at their destination, in order and exactly once per source.
+//!
+//! Invariants:
+//! - The applied number of a source never falls, whatever its incarnation.
+//! - It skips only numbers that the source has seen confirmed, which this shard has therefore lost.
 
 use super::outbox::apply_entry;
 use crate::schema::command::outbox::Deliver;
@@ -57,9 +61,10 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes
         source.applied = deliver.confirmed;
         changes.put(key, &source);
     }
-    assert!(
-        deliver.number > source.applied,
-        "what was applied is applied once"
+    debug_assert!(
+        known.is_none_or(|it| it.applied <= source.applied) && source.applied < deliver.number,
+        "entry {} would be applied twice after {known:?}",
+        deliver.number
     );
     if deliver.number == source.applied + 1 {
         apply_entry(shard, deliver, changes)?;

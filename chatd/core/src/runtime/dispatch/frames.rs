@@ -1,5 +1,7 @@
 //! Steps a session, and passes each of its client's requests to its feature.
 
+use chat_proto::frame::Body;
+
 use crate::base::level::Feature;
 use crate::base::time::Now;
 use crate::features::{
@@ -11,7 +13,6 @@ use crate::schema::command::accounts::AccountChange;
 use crate::session::exchange::{Exchange, Served};
 use crate::session::interface::{Input, Output};
 use crate::session::state::Session;
-use chat_proto::frame::Body;
 
 /// Gives a session one input, and appends the resulting actions to `out`.
 pub fn step_session(session: &mut Session, now: Now, input: Input, out: &mut Vec<Output>) {

@@ -51,8 +51,8 @@ impl<S: ShardStore> Host<S> {
     }
 
     /// Effects for which there is room without asking for memory.
-    fn kept_effects(&self) -> usize {
-        self.leaving.capacity() + self.shared.effects.capacity()
+    fn kept_effects(&mut self) -> usize {
+        self.leaving.capacity() + self.shared.effects().capacity()
     }
 
     /// Users whose accounts are kept.

@@ -102,7 +102,7 @@ impl<S: ShardStore> Leading<'_, S> {
             .skipping_clean_runs(store, self.state.findings)?;
         let shard = self.state.id;
         shared
-            .effects
+            .effects()
             .extend(dry_run.map(|request| Effect::DryRun { shard, request }));
         let report = has_share.then(|| SizeReport {
             epoch: settings.epoch,

@@ -234,12 +234,11 @@ impl<S: ShardStore> Leading<'_, S> {
                 Ok(LookedUp::Page(page)),
             ) => {
                 let page = page.and_then(|page| {
+                    let sessions = &mut self.leader.sessions;
                     if follow {
-                        self.leader
-                            .sessions
-                            .subscribe(group, origin.session, user)?;
+                        sessions.subscribe(group, origin.session, user)?;
                     } else {
-                        self.leader.sessions.unsubscribe(group, origin.session);
+                        sessions.unsubscribe(group, origin.session);
                     }
                     Ok(page)
                 });

@@ -10,8 +10,8 @@ use chat_proto::{
 use super::Leading;
 use crate::base::level::Feature;
 use crate::features::moderation;
-use crate::features::presence::state::Watcher;
 use crate::features::presence::typing;
+use crate::features::presence::watchers::Watcher;
 use crate::replication::store::ShardStore;
 use crate::rpc::between_shards::ShardPayload;
 use crate::rpc::request::Request;

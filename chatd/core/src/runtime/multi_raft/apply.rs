@@ -91,6 +91,15 @@ impl<S: ShardStore> ReplicaState<S> {
             return Ok(Applied::Not);
         }
         let split = self.split_in(&batch)?;
+        debug_assert!(
+            batch.items.len() == 1
+                || !batch
+                    .items
+                    .iter()
+                    .flatten()
+                    .any(|it| matches!(it.command, Command::Split(_))),
+            "a Split shares its entry"
+        );
         if let Some(map) = split
             .as_ref()
             .filter(|it| self.id.0 <= it.count() / 2 && self.forked_epoch < it.epoch)

@@ -5,8 +5,9 @@
 //! (decision 28). The budget only starts flushes. If the disk is slower than the writers, [`super::pressure`]
 //! refuses writes.
 
-use chat_proto::ids::ShardId;
 use std::{collections::BTreeMap, sync::atomic::Ordering};
+
+use chat_proto::ids::ShardId;
 
 use super::shard::Shard;
 use crate::replication::store::ShardStore;

@@ -3,8 +3,9 @@
 //! Only shards that miss their leader get every tick. The others are visited once in each heartbeat
 //! interval, because these visits are most of an idle node's work (decision 27).
 
-use chat_proto::ids::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
+
+use chat_proto::ids::ShardId;
 
 use super::shard::Shard;
 use crate::replication::replica::HEARTBEAT_TICKS;

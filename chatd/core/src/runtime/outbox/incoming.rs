@@ -81,6 +81,10 @@ impl Incoming {
             }
             source.proposed = number;
         }
+        debug_assert!(
+            source.applied <= source.proposed,
+            "{source:?} would propose an entry twice"
+        );
         if send_applied {
             let applied = OutboxApplied {
                 incarnation: source.incarnation,

@@ -10,8 +10,9 @@
 //! confirmations are therefore piggybacked on the next urgent entry, or leave after [`MAX_LINGER_MS`]. They
 //! come first in that entry, because otherwise a reply could precede its question in an inbox.
 
-use bytes::Bytes;
 use std::collections::VecDeque;
+
+use bytes::Bytes;
 
 use super::draft::Draft;
 use super::queue::{MAX_PIGGYBACKED, MAX_QUEUED, Queue, Queued, Waiter};

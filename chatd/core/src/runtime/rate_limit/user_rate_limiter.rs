@@ -13,9 +13,10 @@
 //! has at most [`MAX_IDLE_ACCOUNTS`] more accounts than connected users. One more evicts the account without a
 //! session that the sweep visited longest ago, together with its overdraft.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use chat_proto::ids::{DeviceId, UserId};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::bucket::{Bucket, Rate};
 use crate::base::time::Now;

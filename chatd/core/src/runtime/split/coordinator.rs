@@ -262,7 +262,14 @@ impl Coordinator {
             missing.filter(|_| !is_planted!(DoublesBeforeAllSeals) || tally.done == 0),
             self.order.phase(),
         ) {
-            (None, Phase::Seal) => return Some(split.next(Stage::Splitting)),
+            (None, Phase::Seal) => {
+                let is_sealed = |it| matches!(self.shards.get(&it), Some((report, _)) if report.order == self.order && report.is_done);
+                debug_assert!(
+                    topology.map().shards().all(is_sealed),
+                    "a shard is not sealed"
+                );
+                return Some(split.next(Stage::Splitting));
+            }
             (None, _) => self.give_order(topology, Phase::Seal),
             (Some(reason), _) if now_ms >= self.since_ms + MAX_PAUSE_MS => {
                 self.aborted.insert(split.attempt);

@@ -32,7 +32,7 @@ pub(crate) fn append_event(
     stored: Bytes,
     body: BodyRef,
 ) {
-    assert!(head.seq >= head.oldest(), "a new event is above the floor");
+    debug_assert!(head.seq >= head.oldest(), "a new event is above the floor");
     let inbox: InboxKey = owner.key();
     let counted = header.kind != Kind::GroupChange || shard.context.rules.changes_are_incoming();
     let family = if counted && header.sender != owner {

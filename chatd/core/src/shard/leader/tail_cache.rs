@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use chat_proto::{ids::GroupId, limits::EVENT_BATCH};
 
 use crate::access::announced::Announced;
-use crate::rpc::between_shards::channel::ChannelHead;
+use crate::rpc::between_shards::head::ChannelHead;
 
 /// The most bytes in the cache. The channel that was announced longest ago is evicted first.
 const MAX_BYTES: usize = 8 << 20;

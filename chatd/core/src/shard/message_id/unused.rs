@@ -35,7 +35,7 @@ pub(super) fn take(last: &mut Last, id: MsgId, clock_ms: u64) {
     let (at, after) = if let Some(at) = last.unused.iter().position(contains) {
         (at, std::mem::replace(&mut last.unused[at].after, id.0))
     } else {
-        assert!(id.0 > last.msg_id, "the message id {id} may be in use");
+        debug_assert!(id.0 > last.msg_id, "the message id {id} may be in use");
         (last.unused.len(), std::mem::replace(&mut last.msg_id, id.0))
     };
     let before_ms = id.ms();

@@ -1,5 +1,6 @@
-use super::*;
 use proptest::prelude::*;
+
+use super::*;
 
 const HEAD_BYTES: usize = 8 * 1024;
 const OPEN: Rules = Rules {

@@ -121,7 +121,7 @@ fn error(refusal: Refusal) -> ApiError {
 }
 
 fn shown(model: &RankingModel) -> AppRanking {
-    let evaluation = evaluation(&model);
+    let evaluation = evaluation(model);
     let (gain_low, gain_high) = evaluation.and_then(|it| it.gain_interval).unzip();
     let names = FEATURE_NAMES.into_iter().map(String::from);
     AppRanking {

@@ -1,5 +1,6 @@
 //! Tests of a node after corruption, after an accepted data loss, and after a panic.
 
+use chat_node::startup::Hooks;
 use chat_node::{
     message::ToLog,
     startup::{self, Panicked},
@@ -8,7 +9,6 @@ use logstore::loss::{LossError, accept_loss as accept, begin_empty, note, pendin
 
 use super::*;
 use crate::shards::start::Parts;
-use chat_node::startup::Hooks;
 
 /// Flips a byte of the entry with a SEND of this number, wherever the log has it first.
 fn rot(disk: &SimulatedDisk, number: u32) {

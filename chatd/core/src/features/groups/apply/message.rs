@@ -16,7 +16,7 @@ use crate::schema::command::groups::GroupMessage;
 use crate::schema::command::messages::Send;
 use crate::schema::command::outbox::Effect;
 use crate::schema::rows::group::{self, Group, GroupHead};
-use crate::schema::rows::keys::{Answered, Values as _};
+use crate::schema::rows::keys::Values as _;
 use crate::schema::rows::log::Target;
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
@@ -77,14 +77,7 @@ pub(crate) fn send(
     };
     append(shard, &row, &head, &message, &mut outboxes, changes)?;
     outboxes.finish(changes);
-    let answered = Answered {
-        seq: head.seq,
-        msg_id: msg_id.0,
-        digest: send.digest,
-        op: None,
-        position: attempt.position(shard)?,
-    };
-    changes.put(attempt.key(), &answered);
+    let answered = attempt.record(shard, head.seq, msg_id, None, changes)?;
     changes.answer(
         permit,
         Answer::Sent(build_answer(send, &answered, head.seq, false)),

@@ -56,6 +56,7 @@ pub(crate) fn to_inbox(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let (inbox, action) = (owner.key(), &copy.action);
+    let id = MsgId(copy.msg_id);
     let (log, msg_id) = (Log::Inbox(inbox), MsgId(action.target));
     let target = Target::new(log, conversation, msg_id);
     let mut author = UserId(copy.author);
@@ -125,14 +126,7 @@ pub(crate) fn to_inbox(
     if overlay.hidden {
         // The owner gets no event, but this overlay may decide which operations the message takes.
         if fold_action(&mut overlay, shard, &target, action, head.seq, changes)? {
-            record_edit(
-                &mut overlay,
-                shard,
-                &target,
-                action,
-                MsgId(copy.msg_id),
-                changes,
-            );
+            record_edit(&mut overlay, shard, &target, action, id, changes);
             changes.record(fact(Outcome::Withheld));
         }
         return Ok(());
@@ -145,14 +139,7 @@ pub(crate) fn to_inbox(
     if !fold_action(&mut overlay, shard, &target, action, seq, changes)? {
         return Ok(());
     }
-    record_edit(
-        &mut overlay,
-        shard,
-        &target,
-        action,
-        MsgId(copy.msg_id),
-        changes,
-    );
+    record_edit(&mut overlay, shard, &target, action, id, changes);
     if is_incoming
         && overlay.is_withdrawn()
         && !was_withdrawn

@@ -104,14 +104,8 @@ pub(crate) fn commit(
         }
         let committed = append(shard, op, group, head, author, changes)?;
         changes.record(fact(committed, Outcome::Announced));
-        record_edit(
-            &mut overlay,
-            shard,
-            &target,
-            &op.action,
-            committed.msg_id,
-            changes,
-        );
+        let id = committed.msg_id;
+        record_edit(&mut overlay, shard, &target, &op.action, id, changes);
         return Ok((permit, committed));
     }
     changes.effects.reach.members = row.members;
@@ -125,14 +119,8 @@ pub(crate) fn commit(
     if !fold_action(&mut overlay, shard, &target, &op.action, seq, changes)? {
         return Ok((permit, committed));
     }
-    record_edit(
-        &mut overlay,
-        shard,
-        &target,
-        &op.action,
-        committed.msg_id,
-        changes,
-    );
+    let id = committed.msg_id;
+    record_edit(&mut overlay, shard, &target, &op.action, id, changes);
     changes.record(fact(committed, Outcome::Logged));
     let copy = OperationCopy {
         hidden_by: hidings::read_hiders(shard, group, msg_id)?,

@@ -108,6 +108,7 @@ fn memory_is_released_after_a_burst() {
     }
     assert!(node.host.kept_effects() > 10_000);
     node.run(1_000);
+    assert!(node.host.shared.out.queue.capacity() <= MAX_RETAINED_ITEMS);
     assert!(node.host.kept_effects() <= 2 * MAX_RETAINED_ITEMS);
 }
 

@@ -77,7 +77,7 @@ fn who_waits_for_the_disk_or_follows_a_group_hears_that_others_lead_now() {
         .cold_reads
         .warm(SHARD, lookup, Purpose::Answer(origin));
     shard.advance(&mut shared);
-    let told = shared.effects.iter().filter_map(|effect| match effect {
+    let told = shared.effects().iter().filter_map(|effect| match effect {
         Effect::ToSession {
             session,
             message: ToSession::NotLed(SHARD),
@@ -296,7 +296,7 @@ fn commits(shard: &mut Shard<MemoryStore>, shared: &mut Shared, command: Command
     let places = [u64::from(behind > 0), behind, behind + 1];
     shard.hear(payload_of(1, 1, places, &Bytes::new(), vec![entry]));
     shard.advance(shared);
-    for effect in std::mem::take(&mut shared.effects) {
+    for effect in std::mem::take(shared.effects()) {
         if let Effect::Persist(_, persist) = effect {
             shard.state.replica.persisted(persist.ready);
         }

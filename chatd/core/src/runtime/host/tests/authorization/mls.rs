@@ -1,5 +1,5 @@
 //! The frames for encryption in the table of who may do what. Its group is not encrypted, so members get
-//! UNSUPPORTED. `shard::mls` tests the rules within an encrypted group.
+//! UNSUPPORTED. `features::mls` tests the rules within an encrypted group.
 
 use bytes::Bytes;
 use chat_proto::frame::{self, Body, target::To};

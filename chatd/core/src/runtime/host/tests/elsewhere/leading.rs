@@ -328,7 +328,7 @@ fn no_read_waits_for_a_copy_that_found_the_queue_full() {
 
 #[test]
 fn a_new_leader_reports_nobody_offline() {
-    use crate::features::presence::state::Watcher;
+    use crate::features::presence::watchers::Watcher;
     use crate::rpc::between_shards::ShardPayload;
     let mut leads = OneOfThree::leads();
     let leader = leads

@@ -1,18 +1,9 @@
-//! Presence: which users are online, and which sessions watch them. It is soft state, and sessions and
-//! watchers register again after a failover. Only [last-seen times](super::last_seen) are stored.
-//!
-//! The *subscriber's* shard keeps the subscriptions of its sessions, and asks the shards of those users
-//! to watch them. The *watched* user's shard notifies the watchers, and coalesces changes within a
-//! second by default. A's shard shows B to A only if B has written to A. Until then B is not watched
-//! either, so unrelated ids cost only their space in the subscription.
+//! The watched side of presence: which users of a shard are online, and which sessions watch them.
 //!
 //! Bounds: the session's limit bounds its subscriptions. A user has at most [`MAX_WATCHERS`] watchers, and a shard at
 //! most [`MAX_WATCHES`] watches, or more if there are few shards. At the shard's limit, sessions that watch more users
 //! are evicted for those that watch fewer, and a watch that does not fit is retried at the next refresh. Beyond
 //! [`MAX_LAST_SEEN`] offline users, the oldest last-seen times leave the memory.
-//!
-//! Messages between shards may be lost. Once a minute, the subscriber's shard therefore sends each watched shard a
-//! checksum of its watches there and of their states. It sends the watches again only if that shard has another one.
 //!
 //! Changes are sent as a [`Pace`] allows, ordered by their time plus 1 ms for each watcher. A user with
 //! thousands of watchers, who can change state for the cost of one HELLO, thus goes after the others
