@@ -32,7 +32,7 @@ pub(crate) use failure::{handshake_failure, quic_handshake_failure};
 const EVERY: Duration = Duration::from_secs(2);
 /// A longer chain exceeds QUIC's anti-amplification limit of three times the client's first packet.
 const CHAIN_BYTES: usize = 3_600;
-/// Bytes of one file at most.
+/// The most bytes of one file.
 const FILE_BYTES: u64 = 1024 * 1024;
 /// The protocol of QUIC connections.
 pub(crate) const ALPN: &[u8] = b"chat/1";
@@ -40,9 +40,9 @@ pub(crate) const ALPN: &[u8] = b"chat/1";
 /// The paths of a certificate chain and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The chain, PEM.
+    /// The certificate chain, in PEM.
     pub certificate: PathBuf,
-    /// Its private key, PEM.
+    /// The chain's private key, in PEM.
     pub key: PathBuf,
 }
 
@@ -52,20 +52,20 @@ pub enum TlsError {
     /// A file cannot be read or written.
     #[error("{path}: {error}")]
     File {
-        /// The certificate or key.
+        /// The path of the certificate or key.
         path: String,
         error: String,
     },
-    /// The two do not belong together, or are of a type that is not supported.
+    /// The chain and the key do not belong together, or are of a type that is not supported.
     #[error("the certificate {certificate} and the key {key} cannot be used together: {error}")]
     Pair {
-        /// The chain.
+        /// The path of the chain.
         certificate: String,
-        /// The key.
+        /// The path of the key.
         key: String,
         error: String,
     },
-    /// None could be made.
+    /// No self-signed certificate could be generated.
     #[error("a self-signed certificate cannot be made: {0}")]
     Make(String),
     /// The peer certificates cannot be used.
@@ -100,7 +100,7 @@ impl Certificate {
         })
     }
 
-    /// Reads the files again. True if the certificate changed.
+    /// Reads the files again. Returns true if the certificate has changed.
     ///
     /// # Errors
     /// [`TlsError`]; the old certificate then stays in use.
@@ -143,7 +143,7 @@ impl Certificate {
         }
     }
 
-    /// TLS for WebSockets.
+    /// Builds the TLS configuration for WebSockets.
     pub(crate) fn tcp(self: &Arc<Self>) -> Result<Arc<ServerConfig>, TlsError> {
         let mut config = self.config(rustls::DEFAULT_VERSIONS)?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -153,7 +153,7 @@ impl Certificate {
         Ok(Arc::new(config))
     }
 
-    /// TLS for QUIC.
+    /// Builds the TLS configuration for QUIC.
     pub(crate) fn quic(
         self: &Arc<Self>,
     ) -> Result<quinn::crypto::rustls::QuicServerConfig, TlsError> {
@@ -201,7 +201,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     pem::certificates(&bytes(path)?).map_err(|error| file_error(path, error))
 }
 
-/// A certificate with its key.
+/// Reads a certificate chain and its key.
 pub(crate) fn read(files: &Files) -> Result<CertifiedKey, TlsError> {
     let chain = certificates(&files.certificate)?;
     let key = pem::private_key(&bytes(&files.key)?);
@@ -226,7 +226,7 @@ fn bytes(path: &Path) -> Result<Vec<u8>, TlsError> {
     file_descriptors::retry(|| fs::read(path)).map_err(|error| file_error(path, error))
 }
 
-/// What is wrong with a file.
+/// Builds the error that says what is wrong with a file.
 pub(crate) fn file_error(path: &Path, error: impl std::fmt::Display) -> TlsError {
     TlsError::File {
         path: path.display().to_string(),
@@ -257,7 +257,7 @@ pub(crate) fn dev_files(data: &PrivateDir) -> Result<Files, TlsError> {
         .distinguished_name
         .push(rcgen::DnType::CommonName, "chatd");
     let certificate = parameters.self_signed(&key).map_err(make)?;
-    // The key first: a certificate without its key would never be replaced.
+    // The key is written first, because a certificate without its key would never be replaced.
     let write = |name, text: String| folder.replace(name, text.as_bytes());
     write(KEY, key.serialize_pem()).map_err(of_folder)?;
     write(CERTIFICATE, certificate.pem()).map_err(of_folder)?;

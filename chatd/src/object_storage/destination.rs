@@ -99,7 +99,7 @@ impl Destination {
         Objects::open(&self.location, &self.options).context("backup.url")
     }
 
-    /// Reads the keys. It sends no request.
+    /// Opens the destination and reads its keys, without sending a request.
     pub(crate) fn open(&self) -> Result<Repository> {
         Ok(Repository::new(
             self.objects()?,
@@ -175,7 +175,7 @@ impl Source {
         open_existing(&self.location, &self.options).context("restore.url")
     }
 
-    /// Reads the keys. It sends no request.
+    /// Opens the source and reads its keys, without sending a request.
     pub(crate) fn open(&self) -> Result<Repository> {
         Ok(Repository::new(
             self.objects()?,

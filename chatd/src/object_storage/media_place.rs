@@ -22,7 +22,7 @@ impl Place {
         }
     }
 
-    /// The same, even if users may not upload and download.
+    /// Like [`Self::of`], but returns the place even if users may not upload and download.
     pub(crate) fn configured(settings: &Settings, is_cluster: bool) -> Result<Option<Self>> {
         let location = match &settings.media.url {
             Some(url) => url.parse().context("media.url")?,

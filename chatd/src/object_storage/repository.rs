@@ -32,7 +32,7 @@ pub(crate) struct Repository {
     store: Arc<dyn ObjectStore>,
     /// Other running clusters, in whose folders nothing is deleted.
     pub(super) shared_with: Vec<u64>,
-    /// It is set for a restore, which only reads.
+    /// The losses that a restore accepts. It is set only for a restore, which only reads.
     pub(super) accepted_loss: Option<Vec<Loss>>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Repository {
 pub(crate) struct Found<T = Manifest> {
     pub(crate) cluster: u64,
     pub(crate) id: String,
-    /// It is an error if the object is corrupt, has a newer format or needs another key.
+    /// The manifest, or an error if its object is corrupt, has a newer format or needs another key.
     pub(crate) manifest: Result<T>,
 }
 
@@ -313,7 +313,7 @@ impl Repository {
         self.summaries(self.ids(clusters).await?).await
     }
 
-    /// One that cannot be read is the last of its second, so that `latest` does not pass over it.
+    /// Reads the backups' summaries. An unreadable one sorts last in its second, so that `latest` does not skip it.
     pub(super) async fn summaries(&self, ids: Vec<(u64, String)>) -> Result<Vec<Found<Summary>>> {
         let found = self.read_all(ids).map_ok(|it| Found {
             cluster: it.cluster,

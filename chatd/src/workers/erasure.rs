@@ -1,4 +1,4 @@
-//! Runs the procedures of `chatd_core::erasure` against the real cluster. The node that leads shard 0
+//! Runs `chatd_core::features::erasure::procedure` against the real cluster. The node that leads shard 0
 //! finishes erasures and drives the purge rounds.
 
 use std::{sync::Arc, time::Duration};
@@ -123,7 +123,7 @@ impl Cluster for Eraser {
 }
 
 impl Eraser {
-    /// Swaps the caller. A procedure needs a pinned one, to fail instead of reaching only half of the doubled shards.
+    /// A clone with another caller. Procedures need a pinned one, to fail rather than miss half of the doubled shards.
     fn with_caller(&self, caller: Caller) -> Self {
         Self {
             caller,

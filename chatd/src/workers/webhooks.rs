@@ -43,7 +43,7 @@ pub(crate) use notifier::Notifier;
 const REFRESH: Duration = Duration::from_millis(500);
 /// How often the queues are measured, and those of deleted endpoints are purged.
 const SURVEY: Duration = Duration::from_secs(5);
-/// The most shards surveyed at once. Each read can take a block of every segment, so hundreds would stall a thread.
+/// The most shards surveyed at once. Each read can touch every segment, so hundreds at once would stall a shard thread.
 const SURVEYED_AT_ONCE: usize = 32;
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two steps of claiming the push tokens of a shard.

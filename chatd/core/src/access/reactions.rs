@@ -15,7 +15,7 @@ use crate::schema::rows::settings::has_feature;
 /// A message with more reactions keeps its counts, which name nobody, so that a page of popular messages
 /// stays cheap to read.
 const MAX_REACTIONS: usize = 1_000;
-/// The same limit for the rows of users. It is higher because a user who has removed a reaction keeps an empty row.
+/// The most rows of users. It exceeds `MAX_REACTIONS` because a user who has removed a reaction keeps an empty row.
 const MAX_USERS: usize = 4 * MAX_REACTIONS;
 
 /// Whether a user's reactions to a message are those of an erased account. Unlike other masks, this

@@ -228,7 +228,7 @@ pub(crate) fn visible(
     })
 }
 
-/// Whether an event was deleted with its group. An operation's id can be higher if another shard's clock gave it.
+/// Whether an event was deleted with its group. Another shard's clock can date an operation after that deletion.
 fn is_of_deleted_group(
     masks: &masks::Masks<'_, impl Values>,
     event: &Event,

@@ -73,7 +73,7 @@ pub enum Call {
     Policy(PolicyChange),
     /// Deletes a report, at the shard that stores it. The reply is [`Reply::Done`].
     Resolve(Resolve),
-    /// Lists older users and groups. The reply is [`Reply::Done`].
+    /// Adds older users and groups to the directory. The reply is [`Reply::Done`].
     Backfill(Backfill),
     /// Raises a read mark in an imported conversation, at the user's shard. The reply is [`Reply::Done`].
     ImportMark(ImportMark),

@@ -283,7 +283,7 @@ pub enum Resumed {
     Fresh,
     /// All events after this `inbox_seq` follow.
     From(u64),
-    /// The events below `oldest` have expired. Events follow from `head + 1`.
+    /// The events below `oldest` are gone, or the generation has changed. Events follow from `head + 1`.
     Gap {
         /// The first event that can still be read.
         oldest: u64,

@@ -13,7 +13,7 @@ pub(super) struct Moves {
     pub(super) next_report_ms: u64,
     /// The index of the empty entry that follows the last change.
     pub(super) barrier: Option<u64>,
-    /// The log index that a member must have to count as caught up. The next field says when it is raised again.
+    /// The log index that a member must have to count as caught up. It is raised again at `next_raise_ms`.
     pub(super) caught_up_at: u64,
     pub(super) next_raise_ms: u64,
     /// The members whose nodes have asked for a rebuild.

@@ -24,7 +24,7 @@ pub(super) const MEMBER_ROWS: usize = 4;
 const MARK_ROWS: usize = 5;
 /// The rows of an outbox entry: the entry itself and the state of its outbox.
 const OUTBOX_ROWS: usize = 2;
-/// The rows of a queued event: the event itself and its retry.
+/// The rows that a queued event counts. They cover the event and its retry.
 const QUEUED_ROWS: usize = 4;
 /// The assumed size of a group whose rows are not in memory.
 const COLD_MEMBERS: usize = 16;

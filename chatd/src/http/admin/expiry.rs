@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the log repeats an unchanged problem.
 const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 const WARNING_S: i64 = 14 * 86_400;
-/// Short-lived certificates are renewed with a third of their lifetime left, which is no problem.
+/// A warning needs less than a fifth of the lifetime left, because short-lived certificates are renewed at a third.
 const WARNING_LIFETIME_DIVISOR: i64 = 5;
 
 /// The state of each certificate chain in use.

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::shards::Summary;
 
-    /// A node in a term, and how many entries it knows c to lack.
+    /// The summary of a node in a term. `lag` is the number of entries that it knows node c to lack.
     fn summary_of(term: u64, leader: Option<&str>, lag: u64) -> Result<Summary, String> {
         let replica = ReplicaSummary {
             term,
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(not_connected_here.0, Degraded);
     }
 
-    /// Whoever restarts one node after the other goes on when all is healthy.
+    /// A rolling restart goes on to the next node as soon as every replica is healthy.
     #[test]
     fn a_replica_that_has_not_caught_up_is_behind_however_little_it_lacks() {
         let of_a = || summary_of(2, Some("a"), 1);

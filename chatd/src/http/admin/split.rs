@@ -175,7 +175,7 @@ fn check_member(
     space.needed_memory_bytes = limits.memory_bytes.get(&target).map_or(0, |it| *it);
     space.free_bytes = summary.disk_free_bytes;
     if space.free_bytes < space.needed_bytes {
-        // Until then, the sum counts a linked segment twice.
+        // Until trimming ends, the sum counts a linked segment twice.
         if matches!(topology.split_stage(), Stage::Splitting | Stage::Trimming) {
             let text = format!(
                 "{name} may lack the disk space for {target} shards: wait until trimming ends, and try again"

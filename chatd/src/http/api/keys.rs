@@ -20,7 +20,7 @@ use crate::shards::caller::{Caller, unexpected};
 
 /// For how long a key that was read is trusted. It bounds the delay of a revocation.
 const FRESH_FOR: Duration = Duration::from_secs(1);
-/// For how long it is trusted while shard 0 does not answer, and how long it is followed after its last use.
+/// How long a key is trusted while shard 0 does not answer, and how long it is refreshed after its last use.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 /// Shard 0 counts as unavailable if a known key cannot be read within this time.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 struct Known {
     /// A revoked key stays as `None`, so that an earlier read which ends later cannot bring it back.
     key: Option<Arc<ApiKey>>,
-    /// The time before it was read.
+    /// The time just before the key was read.
     read_at: Instant,
     used_at: Instant,
 }

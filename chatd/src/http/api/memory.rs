@@ -27,7 +27,7 @@ const READ_BYTES: u64 = 256 << 10;
 /// The work on the items of a batch takes this multiple of their JSON, up to that of a full batch.
 const ITEM_FACTOR: u64 = 64;
 const BATCH_BYTES: u64 = 4 << 20;
-/// The parsed text and its commands.
+/// The copies of a body that a request holds: the parsed text and its commands.
 const COPIES: u64 = 2;
 
 type Reservation = (OwnedSemaphorePermit, Charge);

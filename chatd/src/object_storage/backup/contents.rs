@@ -103,7 +103,7 @@ impl Repository {
             .read_list(list, |it| serde_json::from_slice(it).ok())
             .await
         {
-            // A restore can do without it.
+            // The error names the media list, because a restore can do without that list.
             Err(error) if error.is::<Unusable>() => {
                 let path = list.path();
                 let location = self.location();

@@ -154,7 +154,7 @@ impl Download {
         Ok(accepted)
     }
 
-    /// A share that is no longer mounted must not look like damage.
+    /// Fails if the manifest has vanished, so that a share that is no longer mounted does not look like corruption.
     async fn check_not_vanished(&self) -> Result<()> {
         let found = self
             .repository
@@ -275,7 +275,7 @@ impl Download {
         Ok(list.sync_all()?)
     }
 
-    /// A segment has checksums of its own, which are verified after its last piece.
+    /// Downloads one shard. A segment has checksums of its own, which are verified after its last piece.
     async fn shard(
         &self,
         replica: Empty,

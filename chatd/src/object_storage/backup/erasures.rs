@@ -37,12 +37,12 @@ struct Batch {
     /// The names of objects whose erasures it holds. They need not be read if a lock has kept them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     replaces: Vec<String>,
-    /// It keeps the object from getting the name of one that is corrupt or replaced.
+    /// The salt keeps the object from getting the name of one that is corrupt or replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     salt: Option<u64>,
 }
 
-/// The ancestors are readable, so that a restore needs no key of an unrelated cluster.
+/// An encrypted batch. Its ancestors stay readable, so that a restore needs no key of an unrelated cluster.
 #[derive(Deserialize, Serialize)]
 struct Encrypted {
     ancestors: Vec<u64>,
@@ -50,7 +50,7 @@ struct Encrypted {
 }
 
 enum Object {
-    /// The number is the ID of its key.
+    /// A readable batch, with the ID of its key if it is encrypted.
     Intact(Batch, Option<u64>),
     NeedsKey(BackupKeyError, u64),
     Corrupt,
@@ -70,16 +70,16 @@ impl Object {
 #[derive(Default)]
 pub(crate) struct Stored {
     folder: Path,
-    /// By name, without the replaced ones.
+    /// The objects by name, without the replaced ones.
     objects: BTreeMap<String, Object>,
     /// The objects that are replaced and still exist.
     replaced: BTreeSet<String>,
-    /// Those that any object names. It is `None` if no object is intact.
+    /// The ancestors that any object names, or `None` if no object is intact.
     ancestors: Option<BTreeSet<u64>>,
 }
 
 impl Stored {
-    /// They may repeat.
+    /// The erasures of all intact objects. They may repeat.
     pub(crate) fn erasures(&self) -> impl Iterator<Item = &Listed> {
         self.objects.values().flat_map(|it| match it {
             Object::Intact(batch, _) => &batch.erasures[..],
@@ -264,7 +264,7 @@ impl Repository {
         }
         let key = self.erasure_key(caller);
         let mut chunks = missing.chunks(FULL_BATCH);
-        // It is written last, so that a restore fails until every erasure is stored again.
+        // This batch is written last, so that a restore fails until every erasure is stored again.
         let last = Batch {
             replaces: corrupt,
             ..Batch::salted(of, chunks.next().unwrap_or_default())
@@ -279,7 +279,7 @@ impl Repository {
                 name,
                 "a corrupt list of erasures was replaced from the cluster's records"
             );
-            // Older versions would still read it. If it is locked, a full check tries again.
+            // Older versions would still read the corrupt object. If it is locked, a full check tries again.
             drop(self.delete(&stored.path(name)).await);
         }
         self.stored_erasures(of.cluster).await

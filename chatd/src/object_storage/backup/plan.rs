@@ -25,20 +25,20 @@ const SMALL_BACKUP_BYTES: u64 = 1 << 30;
 /// How one backup is written.
 pub(super) struct Plan {
     pub(in crate::object_storage) layout: Layout,
-    /// It is `None` for a full check.
+    /// The backup whose objects are assumed to exist, or `None` for a full check.
     pub(in crate::object_storage) base: Option<Manifest>,
     /// The layout and the number of shards of the previous backup.
     pub(super) earlier: Option<(Layout, u16)>,
     /// The layouts in which this cluster or an ancestor may have a copy of a lost media file.
     pub(super) copies: Vec<Layout>,
-    /// This node cannot read the previous backup, which may have the last copy of such a file.
+    /// Set if this node cannot read the previous backup, which may have the last copy of a lost media file.
     pub(super) missing_key: Option<BackupKeyError>,
 }
 
 /// The pieces that the destination is known to have, for the segments or the files of one shard.
 pub(super) struct Present {
     pub(in crate::object_storage) sizes: Sizes,
-    /// Their list in the base. Without it they come from a listing, and no others exist.
+    /// The base's list of the pieces. Without one they come from a listing, and no others exist.
     base: Option<List>,
 }
 

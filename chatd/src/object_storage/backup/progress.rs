@@ -9,7 +9,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The bar disappears when this is dropped.
+/// The progress of one read of a backup. The bar disappears when this is dropped.
 pub(super) struct Progress {
     bar: ProgressBar,
     logged_intervals: AtomicU64,

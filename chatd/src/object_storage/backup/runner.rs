@@ -176,7 +176,7 @@ impl Runner {
         }
     }
 
-    /// If this fails, the job still runs, and its step is done again.
+    /// Ends a job with its result. If that fails, the job still runs, and its step is done again.
     async fn end(&self, job: &BackupJob, result: Result<Option<u64>>) {
         let backup = &job.backup;
         let kind = job.kind();
@@ -431,7 +431,7 @@ impl Runner {
         };
         let cluster = jobs.cluster;
         let id = &job.backup;
-        // An earlier leader may have written it.
+        // An earlier leader may have written the manifest.
         let is_intact =
             |old: bytes::Bytes| Manifest::decode(&old, cluster, id, &repository.keys).is_ok();
         let path = layout::manifest_path(cluster, id);

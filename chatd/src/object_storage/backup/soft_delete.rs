@@ -18,7 +18,7 @@ use crate::object_storage::repository::Repository;
 use crate::settings::Settings;
 
 const MARKERS: &str = "deleted";
-/// It stays below the timeout of a request to the server API.
+/// The timeout of a survey. It stays below that of a request to the server API.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The markers that a lock still keeps from being deleted.

@@ -16,10 +16,10 @@ use crate::shards::caller::Caller;
 
 /// The media files of each kind that a node's error names.
 const NAMED_FILES: usize = 8;
-/// A node's error is logged, and the second half of an address is its secret.
+/// The characters of an address that a node's error shows. That is logged, and an address's second half is secret.
 const PUBLIC_CHARS: usize = 32;
 
-/// The number of some media files, and the first addresses.
+/// A count of media files, with the addresses of the first ones.
 #[derive(Clone, Default)]
 struct Files {
     count: u64,
@@ -56,13 +56,13 @@ pub(super) struct Verification<'a> {
     repository: &'a Repository,
     cluster: u64,
     unread_lists: std::vec::IntoIter<List>,
-    /// A piece of a media file has that file's address.
+    /// The pieces that are left to read, each with the address of its media file if it belongs to one.
     unread: std::vec::IntoIter<(Piece, Option<String>)>,
     first_fault: Option<String>,
     pub(super) faults: u64,
-    /// Those that the backup lists as missing.
+    /// The media files that the backup lists as missing.
     missing: Files,
-    /// Those that have an unusable piece, and the last of them.
+    /// The media files that have an unusable piece. `last_damaged` is the last of them.
     damaged: Files,
     last_damaged: Option<String>,
 }

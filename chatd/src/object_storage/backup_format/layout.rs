@@ -158,7 +158,7 @@ impl Layout {
         self.split(&prefix, 0, file.stored_bytes())
     }
 
-    /// Replicas may differ in a segment's size, so the name of a piece has it.
+    /// The start of the names of pieces. It includes the size, because replicas may differ in a segment's size.
     fn prefix(&self, folder: &Path, name: &str, size: u64) -> String {
         let keyed = self.key.as_ref().map(|key| key.name(name.as_bytes()));
         format!("{folder}/{}-{size}", keyed.as_deref().unwrap_or(name))

@@ -50,7 +50,7 @@ pub(crate) struct Manifest {
     /// Whether its cluster was a copy, whose receivers are another cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_of_copy: bool,
-    /// By shard, the system shard first.
+    /// The entry of each shard, starting with the system shard.
     pub(crate) shards: Vec<ShardEntry>,
     /// How often the shards have doubled. That needs feature level 5, so a version without this field refuses the backup.
     #[serde(default)]
@@ -82,7 +82,7 @@ pub(crate) struct Summary {
 pub(crate) struct ShardEntry {
     /// The name of the object that lists its segments or files.
     pub(crate) list: String,
-    /// Their size.
+    /// The total size of those segments or files.
     pub(crate) bytes: u64,
 }
 

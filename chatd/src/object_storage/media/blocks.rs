@@ -33,7 +33,7 @@ struct Block {
     name: String,
 }
 
-/// Azure requires IDs in Base64 and of one length, which eight digits are.
+/// The ID of a part's block. Azure requires IDs in Base64 and of one length, and eight digits are both.
 fn id(part: Part) -> String {
     format!("{:08}", part.number)
 }

@@ -50,9 +50,9 @@ pub(in crate::object_storage) struct Bucket {
     objects: Objects,
     /// The same bucket at the address that clients reach. It only signs.
     public: Objects,
-    /// It is empty for AWS.
+    /// The endpoint that clients reach. It is empty for AWS.
     pub public_endpoint: String,
-    /// It is empty without a CDN.
+    /// The base URL of the CDN, or empty without one.
     pub cdn_url: String,
     lifetime: Duration,
     pub relay: Relay,
@@ -148,7 +148,7 @@ impl Bucket {
     pub(super) async fn begin(&self, file: &MediaFile) -> Result<String, StoreError> {
         let path = self.path(file);
         if self.is_on(Service::Azure) {
-            // An upload needs no start there. This request finds a store that is down before quota is used.
+            // An upload needs no start on Azure. This request finds a store that is down before quota is used.
             blocks::uncommitted(&self.objects, &path).await?;
             return Ok(format!("{:032x}", rand::random::<u128>()));
         }

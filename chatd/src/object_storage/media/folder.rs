@@ -39,7 +39,7 @@ const MAX_RESERVE_BYTES: u64 = 8 << 30;
 /// A media folder. It is created at its first use.
 pub(in crate::object_storage) struct Folder {
     root: Arc<Path>,
-    /// It is empty without a CDN.
+    /// The base URL of the CDN, or empty without one.
     pub cdn_url: String,
     lifetime: Duration,
     key: OnceCell<[u8; 32]>,

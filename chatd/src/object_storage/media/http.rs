@@ -53,7 +53,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_PROGRESS_BYTES: usize = 16 * 1024;
 /// The most that one request buffers in each direction.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// How long unread input is discarded after the response. A reset could otherwise destroy it.
+/// How long unread input is discarded after the response, which a connection reset could otherwise destroy.
 const LINGER: Duration = Duration::from_secs(2);
 /// How long a browser may reuse a redirect, and with it the file in its cache.
 const MAX_REDIRECT_AGE_S: u64 = 300;

@@ -15,8 +15,8 @@ use super::Media;
 use crate::object_storage::backup_jobs;
 
 impl Media {
-    /// `erased_ms` has the time of each user's erasure. A later file belongs to a new user of the same name, whom a
-    /// newer backup may have.
+    /// Removes the files that predate their user's erasure, whose time is in `erased_ms`. A later file belongs to a new
+    /// user of the same name, whom a newer backup may have.
     pub(crate) async fn remove_orphans(
         &self,
         provenance: &Provenance,

@@ -28,7 +28,7 @@ enum SharedWith {
     Nobody,
     /// The cluster is a copy, and the bytes are its source's.
     Source,
-    /// The bytes are removed once the other cluster is known to be gone.
+    /// A related cluster shares the store. The bytes are removed once that cluster is known to be gone.
     Relative,
 }
 

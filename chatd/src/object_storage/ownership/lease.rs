@@ -78,7 +78,7 @@ fn is_number(name: &str) -> bool {
 }
 
 impl Lease {
-    /// It has the kind, because a locked bucket keeps the first content under each name.
+    /// The name of the lease's object. It includes the kind, because a locked bucket keeps a name's first content.
     fn name(&self) -> String {
         let Holder {
             cluster,

@@ -45,14 +45,14 @@ pub(crate) struct Location {
     /// The setting that names it.
     pub(super) setting: &'static str,
     open: Box<dyn Fn() -> Result<Objects> + Send + Sync>,
-    /// It is opened again after a failure, which reads the key files anew.
+    /// The open store. It is opened again after a failure, which reads the key files anew.
     objects: ArcSwapOption<Objects>,
     lease_s: u64,
     seen: Mutex<BTreeMap<String, Seen>>,
     looked: Mutex<Option<Looked>>,
 }
 
-/// A policy may allow only the folders of the data, and nobody holds a lease then.
+/// Whether the store denied a request. A policy may allow only the folders of the data, and nobody holds a lease then.
 pub(super) fn is_denied(error: &anyhow::Error) -> bool {
     error
         .downcast_ref::<StoreError>()
@@ -150,7 +150,7 @@ impl Location {
         Ok(names.iter().any(is_data))
     }
 
-    /// Concurrent callers share one look, also if it fails.
+    /// Returns what the cluster may do here. Concurrent callers share one look, even if it fails.
     pub(crate) async fn access(&self, of: &Standing) -> Result<Access> {
         let asked = Instant::now();
         let mut looked = self.looked.lock().await;
@@ -173,7 +173,7 @@ impl Location {
             .map_err(|error| anyhow!(error))
     }
 
-    /// A copy takes a location for itself if that cannot be its source's.
+    /// Derives the access from the leases. A copy takes a location for itself if that cannot be its source's.
     async fn look(&self, of: &Standing) -> Result<Access> {
         let own = &of.holder;
         let is_copy = of.kind() == Kind::Copy;
@@ -221,7 +221,7 @@ impl Seen {
         of.is_related(&self.lease.holder) && !of.is(&self.lease.holder)
     }
 
-    /// Whether it keeps a restored cluster from becoming the owner.
+    /// Whether this lease keeps a restored cluster from becoming the owner.
     pub(super) fn excludes(&self, restored: &Holder) -> bool {
         self.is_of_relative(restored) && self.lease.kind != Kind::Copy && !self.is_expired
     }

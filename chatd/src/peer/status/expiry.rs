@@ -25,7 +25,7 @@ pub(crate) struct ExpiryQuery {
 /// The answer of one replica. The greatest one is the most current.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub(crate) struct Expiry {
-    /// This field is compared first, because a replica that has missed an expiry has the most bytes.
+    /// This field is compared first, so that a replica which has missed an expiry does not win by having more bytes.
     pub expired_through: u64,
     /// What counts towards the size limit.
     pub counted_bytes: u64,

@@ -29,7 +29,7 @@ pub(super) struct Response {
     pub status: StatusCode,
     /// The header Retry-After, or 0.
     pub retry_after_ms: u64,
-    /// Empty if it was too long or too slow.
+    /// The body, which is empty if it was too long or too slow.
     pub body: Bytes,
     pub is_too_long: bool,
 }
@@ -37,12 +37,12 @@ pub(super) struct Response {
 /// A pool of connections under one address policy.
 pub(crate) struct Client {
     pub(super) policy: Policy,
-    /// Replaces the system's CA certificates.
+    /// A verifier that replaces the system's CA certificates.
     verifier: Option<Arc<Verifier>>,
     timeout: Duration,
     is_http2: bool,
     response_bytes: usize,
-    /// Built at the first request, because most nodes never need the system's certificates.
+    /// The pool is built at the first request, because most nodes never need the system's certificates.
     pool: OnceLock<http::Client>,
 }
 

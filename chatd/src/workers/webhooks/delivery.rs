@@ -50,7 +50,7 @@ impl InFlight {
 /// The delivery of one queue of one shard.
 pub(super) struct Delivery {
     dispatcher: Arc<Dispatcher>,
-    /// It is pinned, because a doubling divides the queue. Unsettled events are then delivered again.
+    /// The caller is pinned, because a doubling divides the queue. Unsettled events are then delivered again.
     caller: Caller,
     shard: ShardId,
     queue: u64,

@@ -44,9 +44,9 @@ const ANSWER_BYTES: usize = 8 * CONTENT_BYTES as usize;
 
 /// The hooks of all apps.
 pub(crate) struct Hooks {
-    /// What sessions know of them.
+    /// The apps that have a hook, as sessions see them.
     pub apps: Arc<HookedApps>,
-    /// By app.
+    /// The hook of each app.
     hooks: ArcSwap<BTreeMap<String, Arc<Hook>>>,
     client: Client,
     metrics: Arc<Metrics>,
@@ -54,7 +54,7 @@ pub(crate) struct Hooks {
 
 struct Hook {
     endpoint: Endpoint,
-    /// It is false in a copy for its source's hook. Shards still require a verdict, so every message is allowed.
+    /// False for the source's hook in a restored copy. Shards still require a verdict, so every message is allowed.
     is_called: bool,
     calls: Semaphore,
     is_failing: AtomicBool,
@@ -182,7 +182,7 @@ impl Hooks {
         }
     }
 
-    /// An error names its cause, and never quotes the response, which may repeat the message.
+    /// Calls the hook. An error names its cause, and never quotes the response, which may repeat the message.
     async fn call(&self, hook: &Hook, question: &Question) -> Result<Verdict, String> {
         let _permit = hook.calls.acquire().await;
         let body = payload::before_send(question).to_string();

@@ -34,11 +34,11 @@ const ADDRESS: &str =
 
 /// Sends notifications through Web Push, APNs and FCM.
 pub(crate) struct Notifier {
-    /// `None` if Web Push is off.
+    /// The client and the identity for Web Push, or `None` if that is off.
     web_push: Option<(Client, Vapid)>,
     native: Arc<Native>,
     throttle: Throttle,
-    /// APNs and FCM have their own, so that their outage does not delay Web Push.
+    /// APNs and FCM have a throttle of their own, so that their outage does not delay Web Push.
     native_throttle: Throttle,
     /// When each origin and status was last logged. The status 0 stands for no response.
     logged: Mutex<HashMap<(String, u16), u64>>,

@@ -9,6 +9,6 @@ pub(super) enum Pushed {
     Rejected,
     /// The request may be repeated after at least so many ms.
     Failed(u64),
-    /// No request was made, and it may be after at least so many ms.
+    /// No request was made. One may be made after at least this many ms.
     Throttled(u64),
 }

@@ -16,9 +16,9 @@ use crate::base::clock;
 const DEVICE_REQUESTS: usize = 4;
 /// One user gets this fraction of the node's requests.
 const USER_SHARE: usize = 8;
-/// One user gets no more, however many the node has.
+/// The most requests in flight for one user, however many the node has.
 const MAX_USER_REQUESTS: usize = 32;
-/// One push service gets this fraction, unless it struggles.
+/// One push service gets this fraction of the node's requests, unless it struggles.
 const SERVICE_SHARE: usize = 2;
 /// How long a notification waits for its turn. It then returns to its queue, which checks it anew.
 const TURN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -69,7 +69,7 @@ impl Throttle {
         }
     }
 
-    /// It is `None` if the limits leave no room in time.
+    /// Waits for the right to one request. Returns `None` if the limits do not admit it in time.
     pub(super) async fn turn(&self, user: u64, device: u64, origin: String) -> Option<Turn> {
         // The narrowest limit comes first, so that a request which waits holds nothing of other users.
         let slot = |party, requests| self.limit(party, requests).slot();

@@ -34,7 +34,7 @@ pub(crate) struct Vapid {
     key: EcdsaKeyPair,
     /// A `mailto:` or `https:` URL of the operator.
     contact: String,
-    /// By the origin of the push service.
+    /// The tokens, by the origin of the push service.
     tokens: Mutex<HashMap<String, Token>>,
 }
 

@@ -78,7 +78,7 @@ struct Round {
 pub(super) struct Slot {
     window: Arc<Window>,
     permit: Option<OwnedSemaphorePermit>,
-    /// The halvings before it was taken. It gives its permit up only for a later one.
+    /// The window's halvings when the slot was taken. Only a later halving can make it forfeit its permit.
     halvings: u64,
     _share: Option<OwnedSemaphorePermit>,
 }

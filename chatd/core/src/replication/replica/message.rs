@@ -79,7 +79,7 @@ impl PeerMessage {
         ReplicaId(self.raft.to)
     }
 
-    /// The sender's commit index, capped at what the receiver is known to have.
+    /// The sender's commit index. A heartbeat caps it at what the receiver is known to have.
     pub(super) const fn commit(&self) -> u64 {
         self.raft.commit
     }

@@ -8,7 +8,7 @@ use crate::replication::router::{of_conversation, of_floor, of_group, of_user};
 use crate::rpc::service::Call;
 
 impl ToShard {
-    /// Reroutes the request by a newer map. Returns false, and changes nothing, if it concerns more than one key.
+    /// Reroutes the request by a newer map. Returns false, and changes nothing, unless one of its keys gives its shard.
     pub fn reroute(&mut self, map: &ShardMap) -> bool {
         let Some(shard) = find_shard(map, &self.request) else {
             return false;

@@ -24,7 +24,7 @@ const HELD_BYTES: usize = 1024;
 /// The limits of one app at one shard, in rows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// The most rows of a light conversation. It is also the round-robin quantum of the others.
+    /// The most rows of a light conversation. It is also the round-robin quantum of conversations with held writes.
     pub(crate) light: usize,
     /// The light and the heavy pool each admit a write while they are below their limit.
     pub(crate) light_pool: usize,
@@ -84,7 +84,7 @@ impl Conversation {
         !write.is_urgent && self.balance.of(Pool::Overdue) >= limits.overdue
     }
 
-    /// Whether the conversation's rows in flight and its held writes together are within the light limit.
+    /// Whether no held write is blocked, and the held rows fit into the light limit together with those in flight.
     fn is_light(&self, limits: &Limits) -> bool {
         let mut rows = self.balance.of(Pool::Light) + self.balance.of(Pool::Heavy);
         self.held.iter().all(|write| {
@@ -140,7 +140,7 @@ impl App {
         // Behind a long queue the write would only be refused later.
         let is_long = conversation.held_bytes + write.bytes() > MAX_HELD_BYTES / 4
             || conversation.waited_ms(write.since_ms) >= MAX_WAIT_MS / 2 + limits.grace_ms;
-        // A conversation's first write is held even while others have used up their part of the app's memory.
+        // A conversation's first write may use the half of the app's memory that later writes must leave free.
         let is_first = conversation.held.is_empty();
         let app_bytes = if may_hold {
             MAX_HELD_BYTES

@@ -85,7 +85,7 @@ impl Retention {
         }
     }
 
-    /// The size limit of a run that `newer_bytes` of newer runs follow. A share can fall to the even one at any time,
+    /// The size limit of a run, given the size of all newer runs. A share can fall to the even one at any time,
     /// and the run that then expires is still small beside what stays.
     pub(super) fn max_run_bytes(self, newer_bytes: u64) -> u64 {
         self.bytes.map_or(u64::MAX, |bytes| {

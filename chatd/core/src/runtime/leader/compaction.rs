@@ -21,7 +21,7 @@ use crate::shard::leader::tail_cache::CACHED_MS;
 
 /// How soon a check is repeated that had to wait, or whose proposal Raft or the WAL refused.
 const RETRY_MS: u64 = 100;
-/// The most layouts read in one poll. Each takes a block of every segment, and a failover needs hundreds of them.
+/// The most layouts read per poll. Each reads a block of every segment, and a failover makes hundreds of new leaders.
 const LAYOUTS_PER_POLL: usize = 32;
 /// The most bytes in the entry of a plan.
 const PLAN_BYTES: usize = 2_048;

@@ -52,7 +52,7 @@ impl<S: ShardStore> Leading<'_, S> {
         {
             return None;
         }
-        // CONFLICT cannot be left to the state machine, because the job's end may be ahead in the log.
+        // The state machine might not answer CONFLICT, because the job's end may precede this command in the log.
         Some(match jobs.running() {
             Some(_) => Refusal::new(
                 Code::Conflict,

@@ -64,7 +64,7 @@ impl MarkRelay {
         self.repeat_due_ms.get_or_insert(repeat_ms);
     }
 
-    /// Schedules a resend to the new leaders of `shards`. Returns whether any pending mark may be for them.
+    /// Resends sooner, because the new leaders of `shards` may have missed marks. Returns whether any may be for them.
     pub(super) fn leaders_changed(&mut self, now_ms: u64, shards: &BTreeSet<ShardId>) -> bool {
         let is_affected = |all: &Unconfirmed| all.values().any(|it| shards.contains(&it.0));
         if !self.unconfirmed.as_ref().is_none_or(is_affected) {

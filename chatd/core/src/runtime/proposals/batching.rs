@@ -42,7 +42,7 @@ pub(crate) const MAX_AGE_MS: u64 = 3_000;
 const COMMIT_MS_PER_ENTRY: usize = 16;
 /// After this time without an entry, a slow commit is not the result of the shard's own load.
 const IDLE_MS: u64 = 250;
-/// A shard that is never idle samples its commit time at this interval, or it would not notice a slower disk.
+/// A shard that is never idle for `IDLE_MS` samples its commit time this often, or it would not notice a slower disk.
 const SAMPLE_MS: u64 = 1_000;
 
 /// An entry in flight.

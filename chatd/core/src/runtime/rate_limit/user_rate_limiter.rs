@@ -289,7 +289,7 @@ mod tests {
             |device, left| rate_limiter.begin(&settings, now, user, DeviceId(device), Some(left));
         let debt = -i64::try_from(user_rate(&settings).burst).unwrap();
         assert_eq!(goes_on(1, 5).device_units, 5);
-        // The device's bucket exists by now, and a higher report does not refill it.
+        // The bucket exists by now, and a higher report does not refill it: the old leader may have known more.
         assert_eq!(goes_on(1, 7).device_units, 5);
         let allowance = goes_on(2, debt);
         assert_eq!(allowance.device_units, debt);

@@ -10,7 +10,7 @@ const MAX_THROTTLE_MS: u64 = 60_000;
 /// How often the coordinator repeats its throttle request. A leader follows each one for `THROTTLE_LEASE_MS`.
 const THROTTLE_INTERVAL_MS: u64 = 500;
 pub(crate) const THROTTLE_LEASE_MS: u64 = 2_000;
-/// How long after a backup job the next one waits for a doubling. The next constant is the wait for trimming's plans.
+/// After a backup job, the next one waits this long for a doubling, or `TRIMMING_GAP_MS` for the plans of trimming.
 const PREPARING_GAP_MS: u64 = 90_000;
 const TRIMMING_GAP_MS: u64 = 5_000;
 

@@ -141,7 +141,7 @@ impl<S: ReadRows> Values for CachedRows<'_, S> {
     }
 }
 
-/// Whether a family is cached. Those have no bodies and are read repeatedly, unlike rows that each message adds.
+/// Whether a family is cached: its rows have no bodies and are read repeatedly, unlike those that each message adds.
 const fn is_cached(family: u8) -> bool {
     matches!(
         family,

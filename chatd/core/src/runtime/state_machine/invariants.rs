@@ -96,7 +96,7 @@ fn check_deduplication(command: &Command, changes: &Changes) {
     }
 }
 
-/// Whether a shard may write a key. A split hides other keys, and shard 0, never sealed, must have nothing to drain.
+/// Whether a shard may write a key: only its own after a split, and in shard 0 none that a seal would have to drain.
 fn may_write(settings: &Settings, shard: ShardId, key: &Key) -> bool {
     if shard == SYSTEM {
         return family::of(key.family).is_some_and(|it| it.division != Division::Emptied);

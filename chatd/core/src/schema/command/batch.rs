@@ -27,7 +27,7 @@ pub const BATCH_HEADER_BYTES: usize = 17;
 pub const COMMAND_HEADER_BYTES: usize = 10;
 /// The most commands in one entry. Further ones go into the next.
 pub const MAX_COMMANDS: usize = 1024;
-/// The size of an entry from which no further command is added to it.
+/// Once an entry has reached this size, it takes no further command.
 pub const MAX_ENTRY_BYTES: usize = 1024 * 1024;
 
 /// One command of a batch, with its body and the body's offset in the payload.
@@ -158,7 +158,7 @@ pub(crate) fn frees_space(payload: &[u8]) -> bool {
 /// Reads the payload of an entry. Bodies are slices of it.
 ///
 /// # Errors
-/// [`BatchError`]: the node must exit.
+/// [`BatchError`]: the shard must stop.
 pub fn decode(payload: &Bytes) -> Result<Batch, BatchError> {
     let cut = BatchError::Damaged("cut short");
     let word = |at: usize| -> Result<u32, BatchError> {

@@ -3,7 +3,7 @@
 /// The command that lists users and groups which were created before feature level 4.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Backfill {
-    /// Their inbox keys. The leader searches for them, because its replicas may have dropped different rows.
+    /// The inbox keys to list. The leader searches for them, because the replicas may have dropped different rows.
     #[prost(fixed64, repeated, tag = "1")]
     pub inboxes: Vec<u64>,
     /// The highest inbox key that was searched.

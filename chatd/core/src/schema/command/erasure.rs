@@ -1,4 +1,4 @@
-//! The command with which users are erased and disks are purged. The `procedure` module orders its steps.
+//! The command with which users are erased and disks are purged. `features::erasure::procedure` orders its steps.
 
 use crate::schema::rows::erasure::Reopen;
 

@@ -26,7 +26,7 @@ pub struct Deliver {
     /// applied. Every incarnation but the first begins with it.
     #[prost(uint64, tag = "3")]
     pub number: u64,
-    /// What the entry does at its destination. The handshake has no effect.
+    /// What the entry does at its destination, or `None` in a handshake.
     #[prost(message, optional, tag = "4")]
     pub effect: Option<OutboxEffect>,
     /// The highest number that the source has seen confirmed. A destination that has applied less was

@@ -37,7 +37,7 @@ use crate::telemetry::metrics::memory::Charge;
 
 /// The time within which a response must begin.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for POST requests, which may have to wait for other nodes.
+/// The time within which the response to a POST must begin. Such a request may have to wait for other nodes.
 const POST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first response after this time announces the close, so that a busy client reaches new nodes too.
 const LIFETIME: Duration = Duration::from_secs(60);

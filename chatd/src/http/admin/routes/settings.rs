@@ -52,7 +52,7 @@ pub(super) async fn set_settings(
     apply(&admin, request).await
 }
 
-/// A node sizes its frames and its WAL reserve by its own limits, so they bound the cluster's.
+/// Refuses cluster limits above this node's own, by which it sizes its frames and its WAL reserve.
 fn check(request: &ClusterSettings, own: &Limits) -> Result<(), String> {
     for (name, value, least, most) in [
         ("group_members", request.group_members, 2, own.group_members),

@@ -211,7 +211,7 @@ async fn is_deleted(caller: Option<&Caller>, file: &File) -> Result<bool> {
     }
 }
 
-/// A deletion during the upload has found no bytes to remove.
+/// Removes the restored bytes if the file was deleted during the upload, when the deletion found none to remove.
 async fn undo_if_deleted(caller: Option<&Caller>, file: &File, storage: &Objects) -> Result<()> {
     if !is_deleted(caller, file).await? {
         return Ok(());

@@ -22,7 +22,7 @@ use crate::workers::webhooks::pushed::Pushed;
 const TOKEN_REUSE_SECONDS: u64 = 40 * 60;
 /// Apple asks for this wait before a payload that met an error of its servers is sent again.
 const SERVER_ERROR_WAIT_MS: u64 = 15 * 60_000;
-/// It is far more than a device token has, and keeps the URL within its limit.
+/// The most digits of a device token. It is far more than a real one has, and keeps the URL within its limit.
 const MAX_DEVICE_DIGITS: usize = 1_024;
 const CREDENTIALS: &str =
     "check push.apns_key_file, push.apns_key_id and push.apns_team_id, and the node's clock";

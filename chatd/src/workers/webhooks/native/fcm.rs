@@ -114,7 +114,7 @@ impl Fcm {
             ))
         };
         let (grant, kept_ms) = match asked.unwrap_or_else(late) {
-            // It is renewed well before it ends.
+            // The token is renewed well before it expires.
             Ok((token, seconds)) => (Ok(token), seconds.saturating_mul(900)),
             Err(refusal) => (Err(refusal), FAILURE_KEPT_MS),
         };
@@ -247,7 +247,7 @@ impl Fcm {
             device_advice: match reason {
                 "SENDER_ID_MISMATCH" | "INVALID_ARGUMENT" => Some(("FCM", PROJECT)),
                 "QUOTA_EXCEEDED" => Some(("FCM", QUOTA)),
-                // It has a name of its own, so that accepted Android notifications do not hide it.
+                // This error counts under a service of its own, so that accepted Android notifications do not hide it.
                 "THIRD_PARTY_AUTH_ERROR" => Some(("FCM (iOS or web)", THIRD_PARTY)),
                 _ => None,
             },

@@ -2,8 +2,8 @@
 
 use std::{cmp::Reverse, collections::VecDeque};
 
-/// Reorders the nodes of each shard, until all nodes are the preferred leaders of numbers of shards that are as equal
-/// as the placement allows.
+/// Reorders the nodes of each shard, whose first node is its preferred leader, until the leaderships are spread as
+/// evenly as the placement allows.
 pub(super) fn balance(shards: &mut [Vec<usize>], nodes: usize) {
     let mut led = vec![Vec::new(); nodes];
     for (shard, holders) in shards.iter().enumerate() {
