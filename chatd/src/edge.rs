@@ -1,4 +1,4 @@
-//! Client connections: sockets, TLS, token verification, admission control, and the task that drives
+//! Client connections: sockets, token verification, admission control, load shedding, and the task that drives
 //! a session over WebSocket or QUIC.
 //!
 //! Each connection is one task. Messages from shard threads wait in its bounded mailbox

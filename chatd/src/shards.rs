@@ -5,7 +5,7 @@
 //! data that is not in memory.
 //!
 //! Sessions reach the shards through [`Shards::submit`], and shards reach sessions through
-//! [`Sessions::send`]. These two calls are the boundary between the async tasks and the threads.
+//! `Sessions::send`. These two calls are the boundary between the async tasks and the threads.
 
 use std::sync::{
     Arc, MutexGuard, PoisonError,
@@ -182,8 +182,8 @@ impl Shards {
     }
 
     /// Sets whether this node declines leadership because of its clock or a partial partition.
-    pub fn set_declines_leadership(&self, better_not: bool) {
-        self.change_standby(|standby| standby.unfit = better_not);
+    pub fn set_unfit(&self, unfit: bool) {
+        self.change_standby(|standby| standby.unfit = unfit);
     }
 
     /// Starts or ends a drain of leaderships. After it ends, they return to the preferred leader.
@@ -202,7 +202,10 @@ impl Shards {
         change(&mut standby);
         for thread in 0..self.threads() {
             // If the queue is full, the peer heartbeat repeats this within a second.
-            self.tell_thread(thread, ToHost::BetterNotLead(standby.declines_leadership()));
+            self.tell_thread(
+                thread,
+                ToHost::DeclinesLeadership(standby.declines_leadership()),
+            );
         }
     }
 

@@ -53,7 +53,8 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
     let mut abandoned_hello_at = None;
     let mut first_endpoint_failure = None;
     loop {
-        let target = driver.config.endpoint_at(driver.turn).clone();
+        let own = driver.config.endpoint_at(driver.turn);
+        let target = driver.next_endpoint.as_ref().unwrap_or(own).clone();
         let before = driver.shared.counts.connects.load(Ordering::Relaxed);
         let end = one_connection(driver, &connector, &mut successor).await;
         if matches!(end, End::Leave(_)) && driver.session.is_greeting() {

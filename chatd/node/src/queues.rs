@@ -83,7 +83,7 @@ impl Queues {
                 | ToHost::Shard(_)
                 | ToHost::FlushWanted { .. }
                 | ToHost::MemoryShort
-                | ToHost::BetterNotLead(_)
+                | ToHost::DeclinesLeadership(_)
                 | ToHost::Gone { .. }
                 | ToHost::Moved { .. }
                 | ToHost::Left { .. },

@@ -21,7 +21,7 @@ pub(super) struct Deliveries {
 
 impl Deliveries {
     /// Starts measuring for a connection that opened at this time.
-    pub(crate) const fn new(began_unix_ms: u64) -> Self {
+    pub(super) const fn new(began_unix_ms: u64) -> Self {
         Self {
             began_unix_ms,
             queued: Vec::new(),

@@ -150,7 +150,7 @@ pub(crate) enum Action {
     Flush,
     /// New connections are refused, or no longer.
     RefuseNewConnections(bool),
-    /// The session's requests are OVERLOADED for [`SHED_MS`].
+    /// The session's requests are OVERLOADED for `SHED_MS`.
     Shed(SessionId),
     /// The session is closed as OVERLOADED.
     Close(SessionId),

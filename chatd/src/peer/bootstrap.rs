@@ -1,5 +1,5 @@
-//! Forms a cluster: nodes discover each other, reserve themselves for one bootstrap, and store the
-//! initial cluster configuration. Further nodes join by admission.
+//! The ways to become a member: the bootstrap of a new cluster, the admission of a further node, and the growth of a
+//! standalone one.
 
 pub(super) mod admission;
 pub(super) mod coordinator;

@@ -1,5 +1,5 @@
-//! Connects nodes over mutual TLS: the listener, the handshake, the links that carry messages, and an
-//! HTTP client for single requests.
+//! Connects nodes over mutual TLS: their certificates, the handshake, the negotiation of the protocol, and an HTTP
+//! client for single requests.
 
 pub(super) mod certificate;
 pub(super) mod handshake;

@@ -28,7 +28,7 @@ use crate::base::watchdog::{self, Role};
 const MAX_GROUP_COMMIT_REQUESTS: usize = 256;
 /// A group commit takes no more requests beyond this size, because the next commit waits for all of
 /// it.
-const MERGED_BYTES: u64 = 4 * 1024 * 1024;
+const MAX_GROUP_COMMIT_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The state of the WAL thread.
 pub(super) struct LogThread {
@@ -113,7 +113,7 @@ impl LogThread {
             None => self.writer.rest()?,
         }
         for _ in 1..MAX_GROUP_COMMIT_REQUESTS {
-            if self.writer.gathered_bytes() >= MERGED_BYTES {
+            if self.writer.gathered_bytes() >= MAX_GROUP_COMMIT_BYTES {
                 break;
             }
             let Ok(to) = self.queue.try_recv() else { break };

@@ -8,7 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, unexpected};
 
-pub(crate) async fn found(caller: &Caller, shard: ShardId, call: Call) -> Result<Found, Refusal> {
+/// Makes a call whose reply is about erasures.
+pub(crate) async fn call_erasure(
+    caller: &Caller,
+    shard: ShardId,
+    call: Call,
+) -> Result<Found, Refusal> {
     match caller.call(shard, call).await? {
         Reply::Erasure(found) => Ok(*found),
         _ => Err(unexpected()),
@@ -40,7 +45,7 @@ pub(crate) async fn list(caller: &Caller, from: u64) -> Result<Vec<Listed>, Refu
         let first = all.last().map_or(from, |last| last.id + 1);
         let limit = u32::MAX;
         let read = Call::Read(service::Query::Erasure(Query::Erasures { first, limit }));
-        let page = found(caller, SYSTEM, read).await?.erasures;
+        let page = call_erasure(caller, SYSTEM, read).await?.erasures;
         if page.is_empty() {
             return Ok(all);
         }

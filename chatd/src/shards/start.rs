@@ -71,6 +71,91 @@ pub struct Join {
     reader_threads: Vec<JoinHandle<()>>,
 }
 
+impl Shards {
+    fn new(
+        shared: &Arc<Shared>,
+        map: Arc<ShardMap>,
+        host: HostSettings,
+        files: Arc<SegmentFiles>,
+    ) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            map: Arc::new(ArcSwap::new(map)),
+            is_doubling: Arc::default(),
+            memory: host.memory,
+            throttled: host.throttled,
+            load_sources: Arc::default(),
+            files,
+        }
+    }
+
+    /// Opens the data directory, recovers it, and starts the threads. It returns before the shards
+    /// have replayed their logs, which `NodeStatus::ready` reports.
+    ///
+    /// # Errors
+    /// [`StartError`] if the data directory cannot be used or a thread cannot be spawned.
+    pub fn start(
+        config: Config,
+        sessions: Arc<Sessions>,
+        metrics: Arc<Metrics>,
+    ) -> Result<(Self, Join), StartError> {
+        let Parts {
+            shards,
+            threads,
+            log_thread,
+            log,
+            flusher,
+            transfers,
+            merger,
+            pool_queue,
+            readers_queue,
+            searchers_queue,
+        } = Parts::new(config, sessions, metrics)?;
+        let shared = Arc::clone(&shards.shared);
+        let trails: Vec<_> = threads
+            .iter()
+            .map(|it| it.worker.host().panic_context())
+            .collect();
+        let threads: Vec<_> = threads.into_iter().map(Mutex::new).map(Arc::new).collect();
+        let lent: Vec<_> = threads.iter().map(Arc::downgrade).collect();
+        let log_thread = shared.spawn(Role::Log, Arc::default(), move || log_thread.run(&lent))?;
+        let flush_thread = shared.spawn(Role::Flush, Arc::default(), move || flusher.run())?;
+        let transfer_thread = shared.spawn(Role::Transfer, Arc::default(), || {
+            priority::lower(priority::TRANSFER);
+            transfers.run();
+        })?;
+        let merge_thread = shared.spawn(Role::Merge, Arc::default(), move || merger.run())?;
+        let pool_log = log.clone();
+        let pool_shared = Arc::clone(&shared);
+        let prepare = move || commit::prepare_files(&pool_queue, &pool_log, &pool_shared);
+        let pool_thread = shared.spawn(Role::Pool, Arc::default(), prepare)?;
+        let reader_threads =
+            readers::start(&readers_queue, &searchers_queue, threads.len(), &shared)?;
+        let shard_threads = threads
+            .into_iter()
+            .zip(trails)
+            .enumerate()
+            .map(|(index, (thread, panic_context))| {
+                shared.spawn(shard_thread(index), panic_context, move || {
+                    Thread::run(&thread)
+                })
+            })
+            .collect::<Result<_, _>>()?;
+        let join = Join {
+            shared,
+            log,
+            shard_threads,
+            log_thread,
+            flush_thread,
+            transfer_thread,
+            merge_thread,
+            pool_thread,
+            reader_threads,
+        };
+        Ok((shards, join))
+    }
+}
+
 /// The state of each thread before it is spawned. Tests step these parts on a single thread.
 pub(super) struct Parts {
     pub(super) shards: Shards,
@@ -281,90 +366,5 @@ impl Observer for DiskCalls {
 
     fn ends(&self) {
         watchdog::disk_ends();
-    }
-}
-
-impl Shards {
-    fn new(
-        shared: &Arc<Shared>,
-        map: Arc<ShardMap>,
-        host: HostSettings,
-        files: Arc<SegmentFiles>,
-    ) -> Self {
-        Self {
-            shared: Arc::clone(shared),
-            map: Arc::new(ArcSwap::new(map)),
-            is_doubling: Arc::default(),
-            memory: host.memory,
-            throttled: host.throttled,
-            load_sources: Arc::default(),
-            files,
-        }
-    }
-
-    /// Opens the data directory, recovers it, and starts the threads. It returns before the shards
-    /// have replayed their logs, which [`NodeStatus::ready`] reports.
-    ///
-    /// # Errors
-    /// [`StartError`] if the data directory cannot be used or a thread cannot be spawned.
-    pub fn start(
-        config: Config,
-        sessions: Arc<Sessions>,
-        metrics: Arc<Metrics>,
-    ) -> Result<(Self, Join), StartError> {
-        let Parts {
-            shards,
-            threads,
-            log_thread,
-            log,
-            flusher,
-            transfers,
-            merger,
-            pool_queue,
-            readers_queue,
-            searchers_queue,
-        } = Parts::new(config, sessions, metrics)?;
-        let shared = Arc::clone(&shards.shared);
-        let trails: Vec<_> = threads
-            .iter()
-            .map(|it| it.worker.host().panic_context())
-            .collect();
-        let threads: Vec<_> = threads.into_iter().map(Mutex::new).map(Arc::new).collect();
-        let lent: Vec<_> = threads.iter().map(Arc::downgrade).collect();
-        let log_thread = shared.spawn(Role::Log, Arc::default(), move || log_thread.run(&lent))?;
-        let flush_thread = shared.spawn(Role::Flush, Arc::default(), move || flusher.run())?;
-        let transfer_thread = shared.spawn(Role::Transfer, Arc::default(), || {
-            priority::lower(priority::TRANSFER);
-            transfers.run();
-        })?;
-        let merge_thread = shared.spawn(Role::Merge, Arc::default(), move || merger.run())?;
-        let pool_log = log.clone();
-        let pool_shared = Arc::clone(&shared);
-        let prepare = move || commit::prepare_files(&pool_queue, &pool_log, &pool_shared);
-        let pool_thread = shared.spawn(Role::Pool, Arc::default(), prepare)?;
-        let reader_threads =
-            readers::start(&readers_queue, &searchers_queue, threads.len(), &shared)?;
-        let shard_threads = threads
-            .into_iter()
-            .zip(trails)
-            .enumerate()
-            .map(|(index, (thread, panic_context))| {
-                shared.spawn(shard_thread(index), panic_context, move || {
-                    Thread::run(&thread)
-                })
-            })
-            .collect::<Result<_, _>>()?;
-        let join = Join {
-            shared,
-            log,
-            shard_threads,
-            log_thread,
-            flush_thread,
-            transfer_thread,
-            merge_thread,
-            pool_thread,
-            reader_threads,
-        };
-        Ok((shards, join))
     }
 }

@@ -24,7 +24,7 @@ use crate::base::clock;
 use crate::object_storage::media::Media;
 use crate::peer::{self, Membership};
 use crate::shards::caller::{Caller, unexpected};
-use crate::shards::erasures::{Listed, found};
+use crate::shards::erasures::{Listed, call_erasure};
 
 /// The name that members see as the author of a change by the server.
 pub(crate) const SERVER_NAME: &str = "@server";
@@ -63,7 +63,7 @@ impl Cluster for Eraser {
     async fn call(&self, calls: Vec<(ShardId, Call)>) -> Result<Vec<Found>, Refusal> {
         let mut pending = Vec::new();
         for (shard, call) in calls {
-            pending.push(found(&self.caller, shard, call));
+            pending.push(call_erasure(&self.caller, shard, call));
         }
         let answers = stream::iter(pending).buffered(CONCURRENCY);
         answers.try_collect().await
@@ -177,7 +177,9 @@ impl Eraser {
 
     async fn remove_open(&self) {
         let peek = Call::Peek(service::Query::Erasure(Query::Open));
-        let open = found(&self.caller, SYSTEM, peek).await.unwrap_or_default();
+        let open = call_erasure(&self.caller, SYSTEM, peek)
+            .await
+            .unwrap_or_default();
         let ids: Vec<_> = open.erasures.iter().map(|it| it.id).collect();
         let result = erasure::procedure::remove_all(self, open.erasures).await;
         for id in ids {

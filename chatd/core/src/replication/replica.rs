@@ -112,7 +112,7 @@ impl Committed {
 /// The content of a committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// A batch of commands: see `command`.
+    /// A batch of commands: see `schema::command`.
     Commands(Bytes),
     /// A membership change, with the batch that writes the new placement.
     Members(Bytes),
@@ -358,7 +358,7 @@ impl<S: ShardStore> Replica<S> {
         let kind = message.kind();
         let known = message.commit();
         let term = self.term();
-        self.hear(from, message.aside);
+        self.hear(from, message.sender_status);
         // Raft refuses messages that come too late, so its error is ignored.
         drop(self.raft.step(message.into_raft()));
         // A new term with its own vote means a campaign, after a pre-vote or a leadership transfer.
@@ -383,10 +383,10 @@ impl<S: ShardStore> Replica<S> {
         Ok(())
     }
 
-    fn hear(&mut self, from: ReplicaId, aside: SenderStatus) {
-        self.leadership.record_contact(from, aside.declines);
-        self.inbound.everywhere = self.inbound.everywhere.max(aside.everywhere);
-        self.inbound.committed = self.inbound.committed.max(aside.committed);
+    fn hear(&mut self, from: ReplicaId, sender_status: SenderStatus) {
+        self.leadership.record_contact(from, sender_status.declines);
+        self.inbound.everywhere = self.inbound.everywhere.max(sender_status.everywhere);
+        self.inbound.committed = self.inbound.committed.max(sender_status.committed);
     }
 
     /// Sets whether this replica declines leadership, because its node is unfit to lead.
@@ -414,7 +414,7 @@ impl<S: ShardStore> Replica<S> {
             message.set_msg_type(MessageType::MsgAppendResponse);
             (message.from, message.to) = (self.id.0, leader.0);
             (message.term, message.index) = (self.term(), position);
-            let message = PeerMessage::new(message, self.aside());
+            let message = PeerMessage::new(message, self.sender_status());
             self.waiting.push_back((self.sent_to_disk, vec![message]));
         }
     }
@@ -438,9 +438,9 @@ impl<S: ShardStore> Replica<S> {
         }
     }
 
-    /// The form of [`Self::everywhere`] that is sent. Followers acknowledge entries up to it unchecked,
+    /// The form of [`Self::min_matched_index`] that is sent. Followers acknowledge entries up to it unchecked,
     /// so it must stay below the entry that adds a member.
-    fn known_everywhere(&self) -> u64 {
+    fn known_min_matched(&self) -> u64 {
         if is_planted!(SoleVoterIgnoresLearners) && self.is_sole_voter() {
             return u64::MAX;
         }
@@ -463,16 +463,16 @@ impl<S: ShardStore> Replica<S> {
     }
 
     fn to_peers(&self, messages: Vec<Message>) -> impl Iterator<Item = PeerMessage> + use<S> {
-        let aside = if messages.is_empty() {
+        let sender_status = if messages.is_empty() {
             SenderStatus::default()
         } else {
-            self.aside()
+            self.sender_status()
         };
         let messages = messages.into_iter();
-        messages.map(move |message| PeerMessage::new(message, aside))
+        messages.map(move |message| PeerMessage::new(message, sender_status))
     }
 
-    fn aside(&self) -> SenderStatus {
+    fn sender_status(&self) -> SenderStatus {
         let unapplied = self
             .inbound
             .committed
@@ -480,7 +480,7 @@ impl<S: ShardStore> Replica<S> {
         // Raft would ignore a leadership transfer, and the leader would stall until it gives up.
         let cannot_campaign = !self.is_voter() || self.has_pending_change();
         SenderStatus {
-            everywhere: self.known_everywhere(),
+            everywhere: self.known_min_matched(),
             committed: self.positions().1,
             declines: self.declines || cannot_campaign || unapplied > UNAPPLIED_ENTRIES,
         }

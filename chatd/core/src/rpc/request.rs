@@ -141,7 +141,7 @@ pub enum Request {
         /// The sealed body: the `GroupChange` of its event.
         body: Bytes,
     },
-    /// An edit, a deletion or a reaction, at the shard that `operations::request::route` names. Answered by
+    /// An edit, a deletion or a reaction, at the shard that `operation::route` names. Answered by
     /// `ToSession::Sent` or `ToSession::Refused`.
     Operation {
         /// The return address.

@@ -6,7 +6,7 @@
 //! answers, events, messages ◀─ poll: apply what is committed ◀─ step(Persisted)
 //! ```
 //! A host owns its shards exclusively. Messages for shards elsewhere leave as [`Effect::ToShard`].
-//! Nothing that depends on this node's copy of a log entry leaves before [`ToHost::Persisted`] has
+//! Nothing that depends on this node's copy of a log entry leaves before `ToHost::Persisted` has
 //! reported its sync.
 //!
 //! A session's read that would block on the disk leaves as [`Effect::Warm`], and runs once its data is
@@ -178,9 +178,9 @@ impl<S: ShardStore> Host<S> {
 
     /// Records that the leader offered a snapshot up to `position`, which this replica already has. The
     /// replica then tells the leader so.
-    pub fn record_offered_snapshot(&mut self, shard: ShardId, position: u64) {
+    pub fn record_complete_up_to(&mut self, shard: ShardId, position: u64) {
         if let Some(shard) = self.shards.get_mut(&shard) {
-            shard.state.replica.record_offered_snapshot(position);
+            shard.state.replica.record_complete_up_to(position);
         }
     }
 

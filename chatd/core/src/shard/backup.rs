@@ -49,7 +49,7 @@ pub struct CutRow {
     pub is_overwritten: bool,
 }
 
-/// A row of the family [`PROGRESS`]. It stays until a later job overwrites it.
+/// A row of the family `BACKUP_PROGRESS`. It stays until a later job overwrites it.
 #[derive(Clone, PartialEq, Message)]
 struct ProgressRow {
     #[prost(uint64, tag = "1")]

@@ -35,7 +35,7 @@ pub(crate) struct Effects {
 
 impl Effects {
     /// Clears the effects, and keeps the allocations for the next command.
-    pub(crate) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         let Self {
             answer,
             events,

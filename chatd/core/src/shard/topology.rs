@@ -22,14 +22,14 @@ const SHARD: u8 = 8;
 /// The members at bootstrap, if they do not fit into the row of the member list.
 pub(super) const REGISTERED: u8 = 9;
 
-pub(crate) fn key(kind: u8, id: u64) -> Key {
+pub(super) fn key(kind: u8, id: u64) -> Key {
     let mut sub = [kind; 9];
     sub[1..].copy_from_slice(&id.to_be_bytes());
     Key::new(keys::SHARD.0, family::SETTINGS, &sub)
 }
 
 /// All rows of one kind, in the order of their ids.
-pub(crate) fn list<M: Message + Default, E: From<Unreadable>>(
+pub(super) fn list<M: Message + Default, E: From<Unreadable>>(
     kind: u8,
     range: impl Fn(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<Vec<M>, E> {
@@ -44,7 +44,7 @@ pub(crate) fn list<M: Message + Default, E: From<Unreadable>>(
     Ok(values.collect::<Result<_, _>>()?)
 }
 
-pub(crate) fn load<E: From<Unreadable>>(
+pub(super) fn load<E: From<Unreadable>>(
     range: impl Fn(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<Option<Topology>, E> {
     let Some(head) = list(HEAD, &range)?.pop() else {
@@ -92,7 +92,7 @@ pub(crate) fn split_stage(rows: &impl keys::Values) -> Result<Stage, Unreadable>
 }
 
 /// Writes the rows that differ.
-pub(crate) fn put(old: &Topology, mut new: Topology, changes: &mut Changes) {
+pub(super) fn put(old: &Topology, mut new: Topology, changes: &mut Changes) {
     // A forced recovery takes back a doubling that no shard has begun.
     for number in new.shards.len()..old.shards.len() {
         changes.delete(key(SHARD, number as u64));

@@ -104,7 +104,7 @@ impl Worker {
                 // A refused offer is repeated by its sender.
                 if let Ok(Some(position)) = self.incoming.offered(now_ms, shard, from, &list, begin)
                 {
-                    self.host.record_offered_snapshot(shard, position);
+                    self.host.record_complete_up_to(shard, position);
                     out.push(FromWorker::Segments(
                         from,
                         shard,

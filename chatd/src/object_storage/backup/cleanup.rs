@@ -57,7 +57,7 @@ fn blocked(error: anyhow::Error, id: &str) -> anyhow::Error {
 }
 
 impl<'a> Cleanup<'a> {
-    pub(in crate::object_storage) const fn new(
+    pub(super) const fn new(
         caller: &'a Caller,
         repository: &'a Repository,
         job: &'a BackupJob,
@@ -151,7 +151,7 @@ impl<'a> Cleanup<'a> {
     }
 
     /// Deletes the job's backup. It may belong to a cluster from which this one was restored.
-    pub(in crate::object_storage) async fn delete(&mut self) -> Result<()> {
+    pub(super) async fn delete(&mut self) -> Result<()> {
         let id = &self.job.backup;
         let jobs = self.jobs;
         for ancestor in &jobs.ancestors {

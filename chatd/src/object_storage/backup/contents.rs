@@ -21,19 +21,14 @@ pub(crate) enum Kind {
 /// A reference to one list of a backup. In format 1, all media files count as those of shard 0.
 #[derive(Clone)]
 pub(crate) struct List {
-    pub(in crate::object_storage) layout: Layout,
-    pub(in crate::object_storage) kind: Kind,
-    pub(in crate::object_storage) shard: u16,
-    pub(in crate::object_storage) name: String,
+    pub(super) layout: Layout,
+    pub(super) kind: Kind,
+    pub(super) shard: u16,
+    pub(super) name: String,
 }
 
 impl List {
-    pub(in crate::object_storage) fn new(
-        layout: &Layout,
-        kind: Kind,
-        shard: u16,
-        name: String,
-    ) -> Self {
+    pub(super) fn new(layout: &Layout, kind: Kind, shard: u16, name: String) -> Self {
         Self {
             layout: layout.clone(),
             kind,
@@ -42,7 +37,7 @@ impl List {
         }
     }
 
-    pub(in crate::object_storage) fn path(&self) -> Path {
+    pub(super) fn path(&self) -> Path {
         self.layout.list_folder(self.shard).join(self.name.as_str())
     }
 
@@ -56,7 +51,7 @@ impl List {
 }
 
 impl Manifest {
-    pub(in crate::object_storage) fn list(&self, kind: Kind, shard: u16) -> Option<List> {
+    pub(super) fn list(&self, kind: Kind, shard: u16) -> Option<List> {
         let entry: &ShardEntry = match kind {
             Kind::Segments => self.shards.get(usize::from(shard))?,
             Kind::Media if shard == 0 && self.layout.is_format_1 => self.media.as_ref()?,
@@ -93,7 +88,7 @@ impl Repository {
         parsed.ok_or_else(|| self.unusable(&path, "corrupt"))
     }
 
-    pub(in crate::object_storage) async fn segments(&self, list: &List) -> Result<SegmentList> {
+    pub(super) async fn segments(&self, list: &List) -> Result<SegmentList> {
         self.read_list(list, |it| SegmentList::decode(it).ok())
             .await
     }
@@ -116,7 +111,7 @@ impl Repository {
     }
 
     /// The pieces of all that a list names.
-    pub(in crate::object_storage) async fn pieces(&self, list: &List) -> Result<Vec<Piece>> {
+    pub(super) async fn pieces(&self, list: &List) -> Result<Vec<Piece>> {
         if list.kind == Kind::Segments {
             return Ok(list
                 .layout

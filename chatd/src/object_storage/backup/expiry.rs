@@ -10,10 +10,10 @@ const DAY_DIGITS: usize = "20260314".len();
 /// Which backups stay. A value of 0 turns its rule off.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Policy {
-    pub(in crate::object_storage) keep_last: u32,
-    pub(in crate::object_storage) keep_hourly: u32,
-    pub(in crate::object_storage) keep_daily: u32,
-    pub(in crate::object_storage) max_age_s: u64,
+    pub(super) keep_last: u32,
+    pub(super) keep_hourly: u32,
+    pub(super) keep_daily: u32,
+    pub(super) max_age_s: u64,
 }
 
 impl Policy {

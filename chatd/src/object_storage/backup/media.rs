@@ -39,7 +39,7 @@ const HEADERS: [(Attribute, &str, &str); 3] = [
 pub(super) struct Budget(Semaphore);
 
 impl Budget {
-    pub(in crate::object_storage) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self(Semaphore::new(IN_FLIGHT_BYTES as usize))
     }
 

@@ -24,9 +24,9 @@ const SMALL_BACKUP_BYTES: u64 = 1 << 30;
 
 /// How one backup is written.
 pub(super) struct Plan {
-    pub(in crate::object_storage) layout: Layout,
+    pub(super) layout: Layout,
     /// The backup whose objects are assumed to exist, or `None` for a full check.
-    pub(in crate::object_storage) base: Option<Manifest>,
+    pub(super) base: Option<Manifest>,
     /// The layout and the number of shards of the previous backup.
     pub(super) earlier: Option<(Layout, u16)>,
     /// The layouts in which this cluster or an ancestor may have a copy of a lost media file.
@@ -37,7 +37,7 @@ pub(super) struct Plan {
 
 /// The pieces that the destination is known to have, for the segments or the files of one shard.
 pub(super) struct Present {
-    pub(in crate::object_storage) sizes: Sizes,
+    pub(super) sizes: Sizes,
     /// The base's list of the pieces. Without one they come from a listing, and no others exist.
     base: Option<List>,
 }
@@ -64,7 +64,7 @@ fn is_check_due(checked_ms: u64, now_ms: u64, backups: u64) -> bool {
 }
 
 impl Plan {
-    pub(in crate::object_storage) async fn of(
+    pub(super) async fn of(
         repository: &Repository,
         jobs: &Backups,
         job: &BackupJob,

@@ -16,7 +16,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(in crate::object_storage) fn new(backup: &str, total_bytes: u64) -> Self {
+    pub(super) fn new(backup: &str, total_bytes: u64) -> Self {
         let style = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}, {msg}");
         let bar = ProgressBar::new(total_bytes)
             .with_style(style.expect("the template is valid"))

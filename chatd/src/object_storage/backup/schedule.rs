@@ -35,7 +35,7 @@ const AFTER_DAMAGE: Duration = Duration::from_secs(3_600);
 const CHECKPOINT: Duration = Duration::from_secs(60);
 
 pub(super) struct Schedule<'a> {
-    pub(in crate::object_storage) caller: &'a Caller,
+    pub(super) caller: &'a Caller,
     pub(super) destination: &'a Destination,
     pub(super) ownership: &'a Ownership,
     pub(super) metrics: &'a Metrics,

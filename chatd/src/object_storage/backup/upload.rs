@@ -47,7 +47,7 @@ pub(super) struct Pace {
 
 impl Pace {
     /// A rate of 0 is no limit.
-    pub(in crate::object_storage) fn new(bytes_per_second: u64) -> Self {
+    pub(super) fn new(bytes_per_second: u64) -> Self {
         Self {
             bytes_per_second,
             next: Instant::now(),
@@ -66,12 +66,12 @@ impl Pace {
 
 /// This node's share of one job.
 pub(super) struct Upload<'a> {
-    pub(in crate::object_storage) caller: &'a Caller,
-    pub(in crate::object_storage) repository: &'a Repository,
-    pub(in crate::object_storage) number: u64,
+    pub(super) caller: &'a Caller,
+    pub(super) repository: &'a Repository,
+    pub(super) number: u64,
     pub(super) plan: Plan,
     /// The media storage, if each shard's files are uploaded with it.
-    pub(in crate::object_storage) media: Option<Objects>,
+    pub(super) media: Option<Objects>,
     pub(super) pace: Mutex<Pace>,
     pub(super) uploaded: &'a Counter,
 }

@@ -69,7 +69,7 @@ pub(super) struct Verification<'a> {
 
 impl<'a> Verification<'a> {
     /// Checks the erasures. Without `whole_addresses`, the error names a few media files, and no secret.
-    pub(in crate::object_storage) async fn begin(
+    pub(super) async fn begin(
         repository: &'a Repository,
         cluster: u64,
         whole_addresses: Option<usize>,
@@ -112,7 +112,7 @@ impl<'a> Verification<'a> {
     }
 
     /// Checks the next piece and returns its size, or returns `None` after the last one.
-    pub(in crate::object_storage) async fn next(&mut self) -> Result<Option<u64>> {
+    pub(super) async fn next(&mut self) -> Result<Option<u64>> {
         loop {
             if let Some((piece, file)) = self.unread.next() {
                 let content = self.count_fault(self.repository.intact_piece(&piece).await)?;

@@ -52,7 +52,7 @@ fn nonce() -> Nonce {
 }
 
 impl Key {
-    pub(in crate::object_storage) fn derive(line: &str) -> Arc<Self> {
+    pub(super) fn derive(line: &str) -> Arc<Self> {
         let derive = |context| blake3::derive_key(context, line.as_bytes());
         Arc::new(Self {
             id: chatd_core::schema::rows::keys::word(&derive("chatd backup 2 key id"), 0),
@@ -62,7 +62,7 @@ impl Key {
     }
 
     /// A hash with which nobody can confirm guessed content without the key.
-    pub(in crate::object_storage) fn name(&self, of: &[u8]) -> String {
+    pub(super) fn name(&self, of: &[u8]) -> String {
         blake3::keyed_hash(&self.for_names, of).to_string()
     }
 

@@ -50,7 +50,7 @@ pub(super) fn from_xml<T: DeserializeOwned>(body: &[u8]) -> Result<T, StoreError
 }
 
 /// Checks a URL to which paths are appended, and returns it without its last slash, or empty.
-pub(in crate::object_storage) fn base_url(setting: &str, text: Option<&str>) -> Result<String> {
+pub(super) fn base_url(setting: &str, text: Option<&str>) -> Result<String> {
     let Some(text) = text else {
         return Ok(String::new());
     };

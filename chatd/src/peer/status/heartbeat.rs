@@ -91,7 +91,7 @@ impl Heartbeats {
                 tracing::info!("partial partition healed");
             }
             if beat == SLOW_WORK_HEARTBEATS || is_partitioned != was_partitioned {
-                shards.set_declines_leadership(is_wrong || is_partitioned);
+                shards.set_unfit(is_wrong || is_partitioned);
             }
             peers.note_partitioned(self.partition_detector.others_may_lead(&linked, nodes));
             was_partitioned = is_partitioned;

@@ -14,7 +14,7 @@ const FIRST_LEVEL: Level = Level(3);
 pub(in crate::peer) const WITH_LEVEL: u32 = FIRST_LEVEL.peer_protocol();
 
 /// The ALPN names of the protocols that a node at this feature level speaks, newest first.
-pub(in crate::peer) fn offered(level: Level) -> Vec<Vec<u8>> {
+pub(super) fn offered(level: Level) -> Vec<Vec<u8>> {
     let name = |version| format!("{PREFIX}{version}").into_bytes();
     (level.peer_protocol()..=VERSION).rev().map(name).collect()
 }

@@ -15,6 +15,8 @@ use chatd_core::session::AppRateLimiter;
 
 use crate::shards::mailboxes::{Spent, app_hash};
 
+/// How long a top consumer is throttled, in ms. It lasts beyond the next check.
+pub(crate) const SHED_MS: u32 = 500;
 /// An idle backend is forgotten after this time, when its weight has decayed.
 const IDLE_MS: u64 = 60_000;
 /// The most refusable requests of an app that wait for its limits. Each holds a connection.
@@ -152,6 +154,3 @@ fn session_of(app: &str) -> SessionId {
         ..SessionId::default()
     }
 }
-
-/// How long a top consumer is throttled, in ms. It lasts beyond the next check.
-pub(crate) const SHED_MS: u32 = 500;

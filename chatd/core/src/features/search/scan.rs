@@ -23,10 +23,10 @@ const BODY_BYTES: usize = 1 << 20;
 /// The job of a search thread.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scans {
-    pub(crate) filter: Filter,
+    pub(super) filter: Filter,
     pub(super) scans: Vec<Scan>,
     /// No further scan is begun after this many bytes.
-    pub(crate) bytes: usize,
+    pub(super) bytes: usize,
 }
 
 /// The rows of one log that are scanned. Their keys have one prefix, and end with a number.
@@ -35,13 +35,13 @@ pub(super) struct Scan {
     /// The keys without their number.
     pub(super) prefix: Key,
     /// The positions are `first .. before`.
-    pub(crate) first: u64,
-    pub(crate) before: u64,
+    pub(super) first: u64,
+    pub(super) before: u64,
     /// The position and the number of each row, by falling position. Without this list, all rows are read, and a
     /// row's position is its number.
     pub(super) listed: Option<Vec<(u64, u64)>>,
     /// The scan ends with the row that reaches this many bytes.
-    pub(crate) bytes: usize,
+    pub(super) bytes: usize,
     /// The scan ends with this many candidates.
     pub(super) wanted: usize,
 }
@@ -49,12 +49,12 @@ pub(super) struct Scan {
 /// A row with a matching text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
-    pub(crate) position: u64,
+    pub(super) position: u64,
     /// The number in the row's key.
     pub(super) seq: u64,
-    pub(crate) conversation: ConversationId,
+    pub(super) conversation: ConversationId,
     /// The id of the message or of the edit.
-    pub(crate) id: MsgId,
+    pub(super) id: MsgId,
     /// The message, if the row is an edit.
     pub(super) target: Option<MsgId>,
 }
@@ -67,11 +67,11 @@ pub struct Scanned {
     /// All positions from this one on are scanned.
     pub(super) floor: u64,
     /// The id in the last row.
-    pub(crate) reached: Option<i64>,
+    pub(super) reached: Option<i64>,
     /// The id in the last row that was not imported.
     pub(super) reached_live: Option<i64>,
     pub(super) rows: u64,
-    pub(crate) bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Scans {

@@ -24,16 +24,16 @@ const GROUPS_PER_PAGE: usize = if cfg!(test) { 2 } else { 256 };
 /// The user who searches.
 #[derive(Clone, PartialEq)]
 pub(super) struct Searcher {
-    pub(crate) user: UserId,
-    pub(crate) app: String,
+    pub(super) user: UserId,
+    pub(super) app: String,
     /// The only conversation that is searched, or 0.
-    pub(crate) conversation: u64,
+    pub(super) conversation: u64,
 }
 
 /// The rows of a source that the user may search.
 pub(super) struct Extent {
     pub(super) prefix: Key,
-    pub(crate) first: u64,
+    pub(super) first: u64,
     pub(super) end: u64,
     pub(super) access: Option<GroupAccess>,
 }

@@ -51,7 +51,7 @@ fn page(node: &mut Node, who: User, search: frame::Search) -> Result<frame::Sear
 /// The sorted results, which must be the same if the server merges the logs, with `others`, and with one log after the other.
 fn found(node: &mut Node, who: User, search: &frame::Search) -> Vec<String> {
     let ways = [(of(""), false), (by_log(""), false), (by_log(""), true)];
-    let [merged, with_others, check_predecessor] = ways.map(|(start, is_in_turn)| {
+    let [merged, with_others, in_turn] = ways.map(|(start, is_in_turn)| {
         let (mut cursors, mut texts) = (vec![start.cursor], Vec::new());
         let mut pages = 0;
         while let Some(cursor) = cursors.pop() {
@@ -81,7 +81,7 @@ fn found(node: &mut Node, who: User, search: &frame::Search) -> Vec<String> {
         texts.sort();
         texts
     });
-    assert_eq!([&with_others, &check_predecessor], [&merged; 2]);
+    assert_eq!([&with_others, &in_turn], [&merged; 2]);
     merged
 }
 

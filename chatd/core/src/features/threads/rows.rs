@@ -110,7 +110,7 @@ pub(super) fn mark(root: &Target, user: UserId) -> Key {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct Mark {
     #[prost(int64, tag = "1")]
-    pub(crate) seen: i64,
+    pub(super) seen: i64,
     #[prost(bool, tag = "2")]
     pub(super) takes_part: bool,
     /// If a new account marks a reply from before the erasure of its name, the id of that erasure. Otherwise 0.

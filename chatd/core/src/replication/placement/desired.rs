@@ -21,13 +21,13 @@ pub fn plan(zones: &[&str], shards: usize, copies: usize) -> Vec<Vec<u16>> {
             let turn = |node: usize| (node + zones.len() - shard % zones.len()) % zones.len();
             let mut chosen: Vec<usize> = Vec::with_capacity(copies);
             while chosen.len() < copies.min(zones.len()) {
-                let burden = |node: &usize| -> NodeRank {
+                let rank = |node: &usize| -> NodeRank {
                     let same =
                         |other: &&usize| !zones[*node].is_empty() && zones[**other] == zones[*node];
                     (chosen.iter().filter(same).count(), has[*node], turn(*node))
                 };
                 let free = (0..zones.len()).filter(|node| !chosen.contains(node));
-                let next = free.min_by_key(burden).expect("some are left");
+                let next = free.min_by_key(rank).expect("some are left");
                 has[next] += 1;
                 chosen.push(next);
             }

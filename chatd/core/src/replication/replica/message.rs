@@ -14,7 +14,7 @@ use crate::replication::store::LogEntry;
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerMessage {
     raft: Message,
-    pub(super) aside: SenderStatus,
+    pub(super) sender_status: SenderStatus,
     /// The node over whose link the message has arrived. This is not encoded.
     pub(super) via: Option<NodeId>,
 }
@@ -50,10 +50,10 @@ pub enum DurableReply {
 }
 
 impl PeerMessage {
-    pub(super) const fn new(raft: Message, aside: SenderStatus) -> Self {
+    pub(super) const fn new(raft: Message, sender_status: SenderStatus) -> Self {
         Self {
             raft,
-            aside,
+            sender_status,
             via: None,
         }
     }
@@ -168,7 +168,7 @@ impl fmt::Display for PeerMessage {
         }
         let flags = [
             (", rejected", self.raft.reject),
-            (", declines to lead", self.aside.declines),
+            (", declines to lead", self.sender_status.declines),
         ];
         let mut set = flags.iter().filter(|(_, is_set)| *is_set);
         set.try_for_each(|(flag, _)| f.write_str(flag))
@@ -237,7 +237,7 @@ impl PeerMessage {
         }
         priority.put(out);
         reject.put(out);
-        self.aside.put(out);
+        self.sender_status.put(out);
         self.raft.context.put(out);
         put_length(self.raft.entries.len(), out);
         for entry in self.raft.entries.iter() {
@@ -276,11 +276,11 @@ impl Codec for PeerMessage {
         }
         raft.priority = Codec::take(from)?;
         raft.reject = Codec::take(from)?;
-        let aside = Codec::take(from)?;
+        let sender_status = Codec::take(from)?;
         raft.context = Codec::take(from)?;
         let entries: Vec<LogEntry> = Codec::take(from)?;
         let entries: Vec<Entry> = entries.into_iter().map(raft_storage::to_raft).collect();
         raft.entries = entries.into();
-        Some(Self::new(raft, aside))
+        Some(Self::new(raft, sender_status))
     }
 }

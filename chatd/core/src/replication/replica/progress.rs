@@ -25,7 +25,7 @@ impl<S: ShardStore> Replica<S> {
 
     /// Records that this replica has everything up to a committed `position`. It tells the leader,
     /// which would otherwise keep searching for this log's end in a compacted part of its own log.
-    pub(crate) fn record_offered_snapshot(&mut self, position: u64) {
+    pub(crate) fn record_complete_up_to(&mut self, position: u64) {
         self.begins_at = Some(self.positions().1.max(position));
     }
 
@@ -76,6 +76,6 @@ impl<S: ShardStore> Replica<S> {
         if self.is_only_member() {
             return u64::MAX;
         }
-        self.known_everywhere()
+        self.known_min_matched()
     }
 }

@@ -301,8 +301,10 @@ fn a_restarted_replica_claims_all_that_it_is_known_to_have() {
     let mut heartbeat = Message::default();
     heartbeat.set_msg_type(MessageType::MsgHeartbeat);
     (heartbeat.from, heartbeat.to, heartbeat.term) = (1, 3, 1);
-    let aside = group.members[0].replica.aside();
-    third.step(PeerMessage::new(heartbeat, aside)).unwrap();
+    let sender_status = group.members[0].replica.sender_status();
+    third
+        .step(PeerMessage::new(heartbeat, sender_status))
+        .unwrap();
     let sent = third.take().unwrap().messages;
     assert_eq!(
         sent.iter().find_map(PeerMessage::promise),
@@ -332,7 +334,7 @@ fn a_replica_that_has_what_is_offered_says_so_beyond_what_it_knows_to_be_committ
     group.member(1).replica.propose(Bytes::from_static(b"x"));
     group.settle(&[]);
     assert_eq!(group.members[2].replica.positions(), (2, 1));
-    group.member(3).replica.record_offered_snapshot(2);
+    group.member(3).replica.record_complete_up_to(2);
     let (position, term) = (2, 1);
     assert_eq!(
         promised_to_a_heartbeat(&mut group),

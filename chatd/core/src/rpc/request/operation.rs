@@ -16,7 +16,7 @@ pub(crate) fn is_undecided(map: &ShardMap, op: &Operation) -> bool {
 }
 
 /// Whether the target's id fits a direct message to the actor.
-pub(crate) fn may_be_received(map: &ShardMap, op: &Operation) -> bool {
+pub(super) fn may_be_received(map: &ShardMap, op: &Operation) -> bool {
     let actor = UserId(op.action.actor);
     let target = MsgId(op.action.target);
     ConversationId(op.conversation)
@@ -31,7 +31,7 @@ pub(crate) fn may_be_received(map: &ShardMap, op: &Operation) -> bool {
 
 /// Whether a doubling has separated two users who may have shared the shard that committed the target. The peer's
 /// shard is then asked first, because the peer's inbox has deduplicated the operations of that time.
-pub(crate) fn was_shared(map: &ShardMap, op: &Operation) -> bool {
+pub(super) fn was_shared(map: &ShardMap, op: &Operation) -> bool {
     let [own, other] = [op.action.actor, op.conversation].map(|it| of_user(map, UserId(it)));
     let target = MsgId(op.action.target);
     let mut shared = map

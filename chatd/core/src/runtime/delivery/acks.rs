@@ -132,11 +132,11 @@ impl Acks {
 
     /// Whether a batch is due. If so, the interval restarts, whatever is then [taken](Self::take).
     pub(crate) fn begin_batch_if_due(&mut self, now_ms: u64, settings: &HostSettings) -> bool {
-        let begin_batch_if_due = self.due_ms(settings).is_some_and(|due| due <= now_ms);
-        if begin_batch_if_due {
+        let is_due = self.due_ms(settings).is_some_and(|due| due <= now_ms);
+        if is_due {
             self.flushed_ms = now_ms;
         }
-        begin_batch_if_due
+        is_due
     }
 
     /// Builds `commands` commands, and up to [`COMMANDS_PER_DEVICE`] more for the last device.

@@ -71,8 +71,8 @@ impl<S: ShardStore> Host<S> {
                 self.update_eligibility();
             }
             ToHost::MemoryShort => self.flush_largest(),
-            ToHost::BetterNotLead(better_not) => {
-                self.shared.declines_leadership = better_not;
+            ToHost::DeclinesLeadership(declines) => {
+                self.shared.declines_leadership = declines;
                 self.update_eligibility();
             }
             ToHost::Gone { node } => self.node_is_gone(node),

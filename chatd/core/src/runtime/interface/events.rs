@@ -101,7 +101,7 @@ pub enum ToHost {
     MemoryShort,
     /// Whether other nodes should lead if they can: this node is drained, has a wrong clock, or is
     /// partially partitioned.
-    BetterNotLead(bool),
+    DeclinesLeadership(bool),
 }
 
 impl ToHost {

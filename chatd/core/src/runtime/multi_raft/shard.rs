@@ -24,11 +24,11 @@ pub(crate) struct Shard<S: ShardStore> {
     pub(super) committed: u64,
     /// On a follower, since when committed entries have waited, and the size of the log at that time.
     pub(super) waits: Option<(u64, u64)>,
-    /// The sessions that arrived before the shard serves, at most [`MAX_WAITING`].
+    /// The sessions that arrived before the shard serves, at most `MAX_WAITING`.
     pub(super) early: VecDeque<Attach>,
     /// The settings that shard 0 sent before this replica led.
     pub(super) received_settings: Option<Settings>,
-    /// Queued Raft messages, at most [`MAX_INBOUND_MESSAGES`]. Raft resends any that are dropped.
+    /// Queued Raft messages, at most `MAX_INBOUND_MESSAGES`. Raft resends any that are dropped.
     pub(super) inbound: VecDeque<PeerMessage>,
     pub(super) leaderless: Leaderless,
     pub(super) prefetch: Prefetch,

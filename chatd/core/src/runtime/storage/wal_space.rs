@@ -21,7 +21,7 @@
 //! anything flushes itself if it holds over a quarter of its share. If it holds less, under a quarter
 //! of the WAL is free, and the WAL thread asks every shard that pins a file to flush.
 //!
-//! [`Host::poll`]: super::Host::poll
+//! [`Host::poll`]: crate::runtime::Host::poll
 
 use chat_proto::limits::{FRAME_FIELDS, Limits, NAME_BYTES};
 

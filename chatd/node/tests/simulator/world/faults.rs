@@ -236,14 +236,14 @@ impl World {
         let mut further = linked
             .iter()
             .flat_map(|other| self.nodes[index(*other)].peers.linked());
-        let better_not = further.any(|node| !linked.contains(&node))
+        let declines = further.any(|node| !linked.contains(&node))
             || ailments.clock_ahead_ms.unsigned_abs() > WRONG_CLOCK_MS
             || self.now.mono_ms < ailments.declines_until_ms;
         for worker in 0..WORKERS {
             LocalDispatcher::tell_worker(
                 &mut self.nodes[at],
                 worker,
-                ToHost::BetterNotLead(better_not),
+                ToHost::DeclinesLeadership(declines),
             );
         }
     }

@@ -9,7 +9,7 @@ use crate::runtime::fixtures::simulated::requests::short_read;
 #[test]
 fn a_leader_that_cannot_write_or_ends_gives_its_place_to_another_one() {
     let ends: [fn(&mut OneOfThree); 3] = [
-        |leads| leads.host.step(leads.now, ToHost::BetterNotLead(true)),
+        |leads| leads.host.step(leads.now, ToHost::DeclinesLeadership(true)),
         |leads| leads.host.step(leads.now, ToHost::DiskFull(true)),
         |leads| leads.host.finish(),
     ];
@@ -27,14 +27,16 @@ fn a_leader_that_cannot_write_or_ends_gives_its_place_to_another_one() {
 fn a_drained_node_declines_leadership_until_it_is_undrained() {
     const TIMEOUT_NOW: u8 = 7;
     let mut leads = OneOfThree::leads();
-    leads.host.step(leads.now, ToHost::BetterNotLead(true));
+    leads.host.step(leads.now, ToHost::DeclinesLeadership(true));
     // The other replica never takes over, so the transfer is repeated for as long as the drain lasts.
     for _ in 0..2 {
         leads.told.clear();
         leads.run(3_000);
         assert!(leads.told.contains(&TIMEOUT_NOW));
     }
-    leads.host.step(leads.now, ToHost::BetterNotLead(false));
+    leads
+        .host
+        .step(leads.now, ToHost::DeclinesLeadership(false));
     leads.run(2_000);
     leads.told.clear();
     leads.run(5_000);
@@ -189,7 +191,7 @@ fn a_sixteenth_of_the_shards_goes_back_at_a_time_and_at_least_one() {
 #[test]
 fn a_request_is_not_refused_for_wal_space_while_leadership_is_handed_over() {
     let mut leads = OneOfThree::leads();
-    leads.host.step(leads.now, ToHost::BetterNotLead(true));
+    leads.host.step(leads.now, ToHost::DeclinesLeadership(true));
     while !leads.told.contains(&7) {
         leads.run(10);
     }
