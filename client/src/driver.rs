@@ -51,7 +51,8 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
     let mut successor = None;
     let mut refused_since = None;
     let mut abandoned_hello_at = None;
-    let mut first_endpoint_failure = None;
+    // The last failure at each address before the first session, in the order of the first attempts.
+    let mut causes: Vec<(Endpoint, String)> = Vec::new();
     loop {
         let own = driver.config.endpoint_at(driver.turn);
         let target = driver.next_endpoint.as_ref().unwrap_or(own).clone();
@@ -105,8 +106,9 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
                 (reason, pause.max(advised))
             }
         };
-        if target == driver.config.endpoint {
-            first_endpoint_failure = Some(reason.clone());
+        match causes.iter_mut().find(|(at, _)| *at == target) {
+            Some((_, cause)) => cause.clone_from(&reason),
+            None => causes.extend(driver.ready.is_some().then(|| (target, reason.clone()))),
         }
         if driver.ready.is_some()
             && driver.started.elapsed() + pause > driver.config.connect_timeout
@@ -114,10 +116,7 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
             return Err(ConnectError::Unreachable {
                 endpoint: driver.config.endpoint.to_string(),
                 attempts: driver.attempts,
-                last: match first_endpoint_failure {
-                    Some(first) if first != reason => format!("{first}; at {target}: {reason}"),
-                    _ => reason,
-                },
+                last: describe_causes(&causes),
             });
         }
         tracing::debug!(%reason, ?pause, "the connection is lost");
@@ -136,6 +135,19 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
             () = shared.close.notified() => return Err(ConnectError::Closed),
         }
     }
+}
+
+/// The cause at the first address, and each different one with its address.
+fn describe_causes(causes: &[(Endpoint, String)]) -> String {
+    let mut text = String::new();
+    for (at, cause) in causes {
+        if text.is_empty() {
+            text.clone_from(cause);
+        } else if !text.contains(cause) {
+            text = format!("{text}; at {at}: {cause}");
+        }
+    }
+    text
 }
 
 /// Runs one session: on `successor` if the last session left one, and may leave one in turn.

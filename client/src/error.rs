@@ -109,7 +109,7 @@ pub enum ConnectError {
         endpoint: String,
         /// The number of connection attempts.
         attempts: u32,
-        /// Why the last attempt at that endpoint failed, followed by the cause at another if one was tried later.
+        /// Why the last attempt at that endpoint failed, followed by the other causes at further addresses.
         last: String,
     },
     /// The server refuses this device, token or version.

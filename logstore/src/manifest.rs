@@ -7,7 +7,7 @@
 //! Known limit: a checkpoint is written in one piece, and grows by about 200 bytes per segment.
 //!
 //! Invariants:
-//! - A checkpoint covers all records before the first lsn that it needs, and only durable ones.
+//! - A checkpoint contains only durable records.
 //! - It names only files and replicas whose numbers have been given out.
 //! - A slot decodes to the checkpoint that was written.
 
@@ -96,10 +96,7 @@ pub(crate) fn write(
 
 /// Asserts the invariants of a checkpoint that is written, or with which a log starts.
 fn check(it: &Checkpoint) {
-    debug_assert!(
-        it.first_lsn <= it.lsn + 1 && it.lsn <= it.synced_lsn,
-        "{it:?} leaves a gap"
-    );
+    debug_assert!(it.lsn <= it.synced_lsn, "{it:?} is not durable");
     debug_assert!(
         it.first_file <= it.next_file,
         "{it:?} names an unknown file"

@@ -45,22 +45,36 @@ pub fn drain() {
         .for_each(Queue::drain);
 }
 
-/// Lets a directive name a module without its layer, as in `chatd::backup=debug`.
-fn with_layers(filter: &str) -> String {
-    const LAYERS: [&str; 7] = [
-        "base",
-        "telemetry",
-        "shards",
-        "object_storage",
-        "workers",
-        "edge",
-        "http",
-    ];
-    let modules = filter
-        .split(',')
-        .filter_map(|it| it.strip_prefix("chatd::"));
-    let aliases = modules.flat_map(|it| LAYERS.map(|layer| format!("chatd::{layer}::{it},")));
-    aliases.chain([filter.to_owned()]).collect()
+/// The layers whose modules were at the top level in 0.1.5, and the modules that had another parent there.
+const LAYERS: &str = "base telemetry shards object_storage workers edge http";
+const MOVED: [(&str, &str); 5] = [
+    ("edge::tls", "base::tls"),
+    ("peer::transport::link", "peer::link"),
+    ("peer::transport::listener", "peer::listener"),
+    ("peer::bootstrap::membership", "peer::membership"),
+    ("peer::bootstrap::discovery", "peer::membership::discovery"),
+];
+
+/// Lets a directive name a module as 0.1.5 did. Of two directives for one module, the later one counts.
+fn with_aliases(filter: &str) -> String {
+    let mut directives = Vec::from_iter(
+        filter
+            .split(',')
+            .filter_map(|it| it.strip_prefix("chatd::")),
+    );
+    directives.sort_by_key(|it| it.find('=').unwrap_or(it.len()));
+    let mut aliases = Vec::new();
+    for directive in directives {
+        let (module, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+        aliases.extend(
+            LAYERS
+                .split(' ')
+                .map(|layer| format!("chatd::{layer}::{directive},")),
+        );
+        let moved = MOVED.iter().filter(|(old, _)| old.starts_with(module));
+        aliases.extend(moved.map(|(_, new)| format!("chatd::{new}{level},")));
+    }
+    aliases.concat() + filter
 }
 
 /// Parses `logging.filter`.
@@ -68,7 +82,7 @@ pub(crate) fn filter(settings: &Settings) -> Result<EnvFilter> {
     let text = &settings.logging.filter;
     chat_input::log_filter::normalize(text)
         .and_then(|filter| {
-            EnvFilter::try_new(with_layers(&filter)).map_err(|error| error.to_string())
+            EnvFilter::try_new(with_aliases(&filter)).map_err(|error| error.to_string())
         })
         .map_err(|error| {
             anyhow!("`logging.filter` is {text:?}, which is not a valid filter: {error}")
@@ -128,4 +142,22 @@ fn report_panic(info: &PanicHookInfo<'_>) {
     let text = info.payload().downcast_ref::<&'static str>().copied();
     unfiltered_json(|| Output, || tracing::error!(at, text, "a thread panicked"));
     drain();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_old_name_decides_about_a_module_with_another_parent() {
+        let old = "warn,chatd::peer::transport::link=trace,chatd::peer::transport=off";
+        let filter = EnvFilter::try_new(with_aliases(old)).unwrap().to_string();
+        let directives = Vec::from_iter(filter.split(','));
+        assert!(directives.contains(&"chatd::peer::link=trace"), "{filter}");
+        assert!(
+            directives.contains(&"chatd::peer::listener=off"),
+            "{filter}"
+        );
+        assert!(!filter.contains("membership"), "{filter}");
+    }
 }

@@ -17,7 +17,7 @@ use logstore::{
 
 use crate::workload::{
     append, contents, create, entries, fill_pool, flushed, fresh, hard_state, key, open_small,
-    small,
+    sized, small,
 };
 
 fn with_ballast(ballast_files: u32, ballast_bytes: u64) -> Options {
@@ -620,4 +620,23 @@ fn entries_above_a_memory_limit_are_refused_with_their_size() {
     let error = within(bytes - 1).err().unwrap().to_string();
     assert!(error.contains("need 1 MiB of memory"), "{error}");
     assert_eq!(within(bytes).unwrap().replicas[&1].log.last_position(), 80);
+}
+
+/// Recovery skips a number, so a file without a frame begins more than one above the last durable frame.
+#[test]
+fn files_are_reclaimed_right_after_a_power_loss_at_the_start_of_a_file() {
+    for (effect, seed) in (1..=4).flat_map(|effect| (0..8).map(move |seed| (effect, seed))) {
+        let (disk, mut opened) = fresh();
+        let shard = create(&mut opened.log, 1);
+        opened.log.commit(&[sized(shard, 1, 30_000)]).unwrap();
+        opened.log.commit(&flushed(shard, 1, 1)).unwrap();
+        opened.log.prove().unwrap();
+        fill_pool(&mut opened.log);
+        disk.plan(disk.effects() + effect, Fault::PowerOff);
+        drop(opened.log.commit(&[sized(shard, 2, 30_000)]));
+        disk.crash(seed);
+        open_small(&disk).log.reclaim().unwrap();
+        disk.crash(seed);
+        assert_eq!(open_small(&disk).replicas[&1].flushed, (1, 1));
+    }
 }

@@ -146,7 +146,12 @@ const RESTRICTED_IMPORTS: &[(&str, &str, &[&str])] = &[
     (
         "chatd",
         "logstore",
-        &["object_storage/backup", "shards", "server"],
+        &[
+            "object_storage/backup",
+            "object_storage/backup_format",
+            "shards",
+            "server",
+        ],
     ),
     ("chatd/core", "raft", &["replication/replica"]),
     ("logstore", "memmap2", &["mmap"]),
@@ -236,7 +241,7 @@ pub(crate) type Module = Vec<String>;
 
 /// The paths that a source names by `crate::` and `super::`, from the crate's root.
 pub(crate) fn named_paths(source: &Source) -> Vec<Module> {
-    let part = |c: char| c.is_alphanumeric() || c == '_' || c == '$' || c == ':';
+    let part = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     let mut paths = Vec::new();
     for (at, _) in source.code.match_indices("crate::") {
         let before = &source.code[..at];
@@ -293,8 +298,9 @@ fn expand(text: &str, base: &[String], into: &mut Vec<Module>) -> usize {
 }
 
 /// A crate's files, and which of the others each uses: by a path, or by a method that the other
-/// adds to a type of a third. With `follows_exports`, a re-exported name counts for the file that has it.
-pub(crate) fn arrows(folder: &str, follows_exports: bool) -> BTreeMap<Module, BTreeSet<Module>> {
+/// adds to a type of a third. With `follows_names`, a name that is reached through a re-export or an imported module
+/// counts for the file that has it.
+pub(crate) fn arrows(folder: &str, follows_names: bool) -> BTreeMap<Module, BTreeSet<Module>> {
     let sources: Vec<_> = of_crate(folder)
         .filter(|source| source.modules.first().is_some_and(|first| first != "bin"))
         .collect();
@@ -310,11 +316,15 @@ pub(crate) fn arrows(folder: &str, follows_exports: bool) -> BTreeMap<Module, BT
         let only_here = names.filter(|name| defined[name] == 1);
         added.extend(only_here.map(|name| (name, &source.modules)));
     }
-    let exporters = sources.iter().filter(|_| follows_exports);
+    let exporters = sources.iter().filter(|_| follows_names);
     let exports: BTreeMap<_, _> = exporters.flat_map(|it| re_exports(it)).collect();
     let mut arrows = BTreeMap::new();
     for source in &sources {
-        let paths = named_paths(source).into_iter().filter_map(|path| {
+        let mut paths = named_paths(source);
+        if follows_names {
+            paths.extend(paths_through_imports(source, &paths));
+        }
+        let paths = paths.into_iter().filter_map(|path| {
             let prefixes = (1..=path.len()).map(|length| &path[..length]);
             let path = prefixes
                 .filter_map(|it| exports.get(it))
@@ -333,17 +343,25 @@ pub(crate) fn arrows(folder: &str, follows_exports: bool) -> BTreeMap<Module, BT
     arrows
 }
 
+/// The paths that begin with an imported name, such as `features::pins::read` after `use crate::features`.
+fn paths_through_imports(source: &Source, imports: &[Module]) -> Vec<Module> {
+    let mut paths = Vec::new();
+    for import in imports {
+        let import = import.strip_suffix(&["self".to_owned()]).unwrap_or(import);
+        let head = format!("{}::", import.last().expect("a path has a name"));
+        for (at, _) in source.code.match_indices(&head).filter(|_| head != "::") {
+            if !source.code[..at].ends_with(|c: char| c.is_alphanumeric() || "_:".contains(c)) {
+                expand(&source.code[at + head.len()..], import, &mut paths);
+            }
+        }
+    }
+    paths
+}
+
 /// The names that a source re-exports from its own folder, each with its longer path.
 fn re_exports(source: &Source) -> Vec<(Module, Module)> {
     let mut paths = Vec::new();
-    for keyword in [
-        "
-pub use ",
-        "
-pub(crate) use ",
-        "
-pub(super) use ",
-    ] {
+    for keyword in ["\npub use ", "\npub(crate) use ", "\npub(super) use "] {
         for rest in source.code.split(keyword).skip(1) {
             expand(
                 rest.trim_start_matches("self::"),
@@ -445,7 +463,10 @@ fn restricted_crates_are_imported_only_by_their_modules() {
             let names = has_word(&source.code, &format!("{used}::"))
                 || source.code.contains(&format!("use {used}"));
             assert!(
-                !names || allowed_modules.iter().any(|it| module.starts_with(it)),
+                !names
+                    || allowed_modules
+                        .iter()
+                        .any(|it| format!("{module}/").starts_with(&format!("{it}/"))),
                 "{}: only {allowed_modules:?} may name {used}",
                 source.path
             );

@@ -1,4 +1,5 @@
 //! Checks the layers of the core and of the daemon: imports point down, and folders form no cycle.
+//! Tests are no part of a layer, because they drive it through the runtime.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +57,8 @@ fn no_import_points_to_a_higher_layer() {
         for source in of_crate(folder).filter(|it| !it.modules.is_empty()) {
             found.insert(source.modules[0].as_str());
             for used in named_paths(source) {
+                let is_glob = matches!(&used[..], [.., of, all] if all.is_empty() && of.starts_with(char::is_lowercase));
+                assert!(!is_glob, "{} hides its imports in a glob", source.path);
                 assert!(
                     rank(&used).is_some() && rank(&used) <= rank(&source.modules),
                     "{} uses {}: move what it needs down, or the code that needs it up",
@@ -75,6 +78,11 @@ fn no_layer_adds_methods_to_the_types_of_another() {
         for source in of_crate(folder) {
             let imports = named_paths(source);
             for (name, _) in implemented_types(&source.code) {
+                assert!(
+                    name.starts_with(char::is_uppercase),
+                    "{}: import the type",
+                    source.path
+                );
                 let foreign = imports.iter().find(|it| {
                     it[0] != source.modules[0] && it.last().is_some_and(|it| it == name)
                 });

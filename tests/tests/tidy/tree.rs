@@ -184,7 +184,7 @@ fn without_tests(code: &str) -> &str {
         let at = from + found;
         let after = code[at + "#[cfg(test)]".len()..].trim_start();
         let line = after.lines().next().unwrap_or_default();
-        if line.starts_with("mod ") && line.trim_end().ends_with('{') {
+        if has_word(line, "mod") && line.trim_end().ends_with('{') {
             return &code[..at];
         }
         from = at + 1;

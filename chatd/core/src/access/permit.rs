@@ -2,4 +2,4 @@
 
 /// Only `authorize` creates this, and a command cannot answer a client without it.
 #[derive(Debug)]
-pub(crate) struct Permit(pub(crate) ());
+pub(crate) struct Permit(pub(super) ());

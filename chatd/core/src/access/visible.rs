@@ -29,7 +29,7 @@ use crate::schema::rows::{erasure, family};
 
 /// An event as a log stores it. Its content is released only through [`visible`].
 #[derive(Clone, Debug)]
-pub(crate) struct Stored(pub(crate) Event);
+pub(crate) struct Stored(pub(super) Event);
 
 impl Stored {
     /// Opens a row of an inbox or of a group's log.

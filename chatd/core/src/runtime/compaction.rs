@@ -11,7 +11,6 @@ mod shares;
 mod steps;
 mod tiers;
 
-pub use crate::rpc::between_shards::size::{ShardSize, SizeReport};
 pub(crate) use layout::Hold;
 pub use layout::{Layout, Pending};
 pub use retention::Retention;

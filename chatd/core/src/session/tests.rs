@@ -698,3 +698,18 @@ fn spending_is_reported_even_if_the_queue_is_full_when_a_session_ends() {
     };
     assert_eq!(sent(later, Input::Tick), (Some(spent), true));
 }
+
+#[test]
+fn marks_within_the_rate_limit_do_not_count_as_refusals() {
+    let mut node = Node::new(2, 1);
+    let ann = node.attach("ann", 1, None);
+    for seen_up_to in 1..=40 {
+        let mark = frame::Mark {
+            conversation: UserId::of("default", "bob").0,
+            seen_up_to,
+        };
+        node.frame(ann, 0, Body::Mark(mark));
+    }
+    let client = node.clients.get_mut(&ann).unwrap();
+    assert_eq!(client.session.take_pause_ms(), None);
+}

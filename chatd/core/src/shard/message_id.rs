@@ -82,10 +82,10 @@ pub(crate) fn next(
     }
     let next = MsgId::new(ms, here, counter);
     if rules.ids_rise_per_shard() {
-        debug_assert!(next.0 > last.msg_id, "{next} is below its shard's last id");
+        unused::check_above(next, &last)?;
         changes.put_last(next);
     } else {
-        unused::take(&mut last, next, clock_ms);
+        unused::take(&mut last, next, clock_ms)?;
         changes.put(keys::last(), &last);
     }
     Ok(next)

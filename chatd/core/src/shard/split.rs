@@ -5,7 +5,7 @@
 //! - Within an epoch, a later order replaces an earlier one, and never the reverse.
 //! - Only a Split changes a shard's map. It doubles the map once and removes the seal.
 //! - A shard keeps half of the keys that it or its parent had.
-//! - The attempts of a split never fall, and a doubled map is never cancelled.
+//! - The attempts of a split never fall, and no step cancels a doubled map. Only a forced recovery takes one back.
 
 use chat_proto::{
     error::Code,
@@ -136,6 +136,11 @@ pub(crate) fn split(shard: &View<'_>, split: Split, changes: &mut Changes) -> St
     );
     if !old.is_sealed() || is_planted!(SealsBeforeDrain) {
         discard_undelivered(shard, changes)?;
+    } else {
+        debug_assert!(
+            is_drained(shard)?,
+            "the sealed shard {here} has undelivered rows"
+        );
     }
     if here > ShardId(old.map().count()) && !is_planted!(ChildKeepsOutboxCounters) {
         delete_all(shard, Division::ParentOnly, changes)?;

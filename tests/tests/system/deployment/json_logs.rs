@@ -47,7 +47,7 @@ fn the_start_announcement_is_json() -> Result<()> {
 }
 
 #[test]
-fn a_filter_names_a_module_with_or_without_its_layer() -> Result<()> {
+fn a_filter_names_a_module_by_its_old_or_its_new_path() -> Result<()> {
     for (filter, is_logged) in [
         ("chatd::overload=info", true),
         ("chatd::edge::overload=info", true),

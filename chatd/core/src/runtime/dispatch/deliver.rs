@@ -28,6 +28,14 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes
         number: source.applied,
         previous,
     };
+    let put = |source: &Source, changes: &mut Changes| {
+        let before = known.map_or(0, |it| it.applied);
+        debug_assert!(
+            (before..=before.max(deliver.confirmed) + 1).contains(&source.applied),
+            "{source:?} does not follow {known:?}"
+        );
+        changes.put(key, source);
+    };
     if deliver.number == 0 {
         // This is a handshake: a new incarnation asks what is applied, and sends no entry before it knows.
         if source.incarnation != deliver.incarnation {
@@ -38,7 +46,7 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes
             source.incarnation = deliver.incarnation;
             source.since_ms = deliver.since_ms;
         }
-        changes.put(key, &source);
+        put(&source, changes);
         changes.notice(applied(&source, Some(source.applied)));
         return Ok(());
     }
@@ -59,17 +67,12 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes
             to: deliver.confirmed,
         });
         source.applied = deliver.confirmed;
-        changes.put(key, &source);
+        put(&source, changes);
     }
-    debug_assert!(
-        known.is_none_or(|it| it.applied <= source.applied) && source.applied < deliver.number,
-        "entry {} would be applied twice after {known:?}",
-        deliver.number
-    );
     if deliver.number == source.applied + 1 {
         apply_entry(shard, deliver, changes)?;
         source.applied = deliver.number;
-        changes.put(key, &source);
+        put(&source, changes);
     }
     // An entry after a gap is not applied. The answer tells the source where to resend from.
     changes.notice(applied(&source, None));

@@ -87,6 +87,7 @@ fn a_message_is_sent_delivered_acknowledged_and_receipted() {
     // The sender's own history.
     let copy = node.events(ann)[0].clone();
     assert_eq!((copy.inbox_seq, copy.msg_id), (1, sent.msg_id));
+    assert_eq!(node.host.counters().delivered, 2);
 
     node.ack(bob, 1);
     node.run_until(2000, |node| !node.receipts(ann).is_empty());

@@ -89,8 +89,13 @@ fn check_deduplication(command: &Command, changes: &Changes) {
             rows == 0 && effects.events.is_empty() && effects.outbox.is_empty(),
             "the repeated {command:?} has had an effect"
         );
-    } else if let (Command::Send(_) | Command::Operation(_), Some(Answer::Sent(_))) =
-        (command, &effects.answer)
+    } else if matches!(
+        (command, &effects.answer),
+        (
+            Command::Send(_) | Command::Operation(_),
+            Some(Answer::Sent(_))
+        )
+    ) || matches!(&effects.answer, Some(Answer::Group(state)) if !state.duplicate)
     {
         assert_eq!(rows, 1, "{command:?} has not recorded its id once");
     }

@@ -6,10 +6,14 @@
 //! Invariants of [`Last`]: the ranges are sorted, disjoint and below `msg_id`, and no id of this
 //! shard lies in one. Forgetting a range is always safe.
 
-use chat_proto::ids::{MsgId, ShardId};
+use chat_proto::{
+    error::Code,
+    ids::{MsgId, ShardId},
+};
 
 use super::{Stamp, above};
 use crate::schema::rows::keys::{Last, UnusedIds};
+use crate::schema::view::{Stepped, refuse};
 
 /// A shorter range is not recorded, because the clock soon passes its end.
 const MIN_RANGE_MS: u64 = 30_000;
@@ -29,13 +33,25 @@ pub(super) fn lowest(last: &Last, here: ShardId, wanted: Stamp) -> Stamp {
         .unwrap_or_else(beyond_all)
 }
 
+/// Asserts that an id is above all that the shard has used. A release refuses the command, so that no id is used twice.
+pub(super) fn check_above(id: MsgId, last: &Last) -> Stepped<()> {
+    debug_assert!(id.0 > last.msg_id, "the message id {id} may be in use");
+    if id.0 <= last.msg_id {
+        return refuse(
+            Code::Unavailable,
+            "the shard has found no unused message id: try again",
+        );
+    }
+    Ok(())
+}
+
 /// Records that `id`, a result of [`lowest`], is used.
-pub(super) fn take(last: &mut Last, id: MsgId, clock_ms: u64) {
+pub(super) fn take(last: &mut Last, id: MsgId, clock_ms: u64) -> Stepped<()> {
     let contains = |range: &UnusedIds| range.after < id.0 && id.ms() < range.before_ms;
     let (at, after) = if let Some(at) = last.unused.iter().position(contains) {
         (at, std::mem::replace(&mut last.unused[at].after, id.0))
     } else {
-        debug_assert!(id.0 > last.msg_id, "the message id {id} may be in use");
+        check_above(id, last)?;
         (last.unused.len(), std::mem::replace(&mut last.msg_id, id.0))
     };
     let before_ms = id.ms();
@@ -53,6 +69,7 @@ pub(super) fn take(last: &mut Last, id: MsgId, clock_ms: u64) {
         last.unused
             .remove(shortest.expect("there are several ranges"));
     }
+    Ok(())
 }
 
 const fn length_ms(range: &UnusedIds) -> u64 {

@@ -158,9 +158,11 @@ fn a_purge_round_that_spans_a_doubling_is_replaced() {
         &none,
     );
     world.apply(PARENT, erase(EraseStep::BeginRound(1)), &none);
+    let mut split = SplitProgress::default();
     for stage in [Stage::Preparing, Stage::Splitting] {
         let revision = topology::revision(&world.stores[&PARENT]).unwrap();
-        let next = SplitProgress::default().next(stage);
+        split = split.next(stage);
+        let next = split.clone();
         world.apply(PARENT, SplitStep { revision, next }, &none);
     }
     for (round, ended) in [(1, 0), (2, 2)] {

@@ -10,9 +10,11 @@ use crate::replication::store::Write;
 use crate::runtime::fixtures::world::{START_MS, World, message, person};
 use crate::runtime::state_machine;
 use crate::schema::command::messages::Send;
+use crate::schema::command::{self, BATCH_HEADER_BYTES, BatchBuilder};
 use crate::schema::rows::keys;
+use crate::schema::settings::seal::{Phase, SplitOrder};
 use crate::schema::view::Context;
-use crate::shard::effects::Effects;
+use crate::shard::effects::{Answer, Effects};
 
 fn context(shard: ShardId, body: &Bytes) -> Context<'_> {
     Context {
@@ -143,4 +145,35 @@ fn ids_that_are_none_are_refused() {
         let code = crate::runtime::fixtures::world::refused(&effects);
         assert_eq!(code, Code::InvalidArgument, "{send:?}");
     }
+}
+
+/// Replicas of two versions would diverge if a command moved between the halves of the table.
+#[test]
+fn a_sealed_shard_refuses_the_same_kinds_of_commands_in_every_version() {
+    let (mut world, none) = (World::new(1), Bytes::new());
+    let seal = SplitOrder {
+        epoch: 1,
+        phase: Phase::Seal.into(),
+        ..SplitOrder::default()
+    };
+    world.apply(ShardId(1), seal, &none);
+    let is_refused = |kind: &u8| {
+        let mut builder = BatchBuilder::new(START_MS, 1);
+        builder.push(&Flush::default().into(), &none);
+        let mut payload = builder.finish().to_vec();
+        payload[BATCH_HEADER_BYTES] = *kind;
+        let Ok(batch) = command::decode(&payload.into()) else {
+            return false;
+        };
+        let command = &batch.items[0].as_ref().unwrap().command;
+        let (effects, _) = stepped(&world, command, &none, ShardId(1));
+        matches!(effects.answer, Some(Answer::Refused(it)) if it.message.contains("about to split"))
+    };
+    assert_eq!(
+        Vec::from_iter((0..=u8::MAX).filter(is_refused)),
+        [
+            3, 4, 5, 6, 8, 9, 24, 25, 28, 36, 37, 38, 39, 40, 41, 48, 58, 64, 70, 72, 73, 74, 75,
+            76, 77, 78
+        ]
+    );
 }

@@ -39,6 +39,7 @@ use crate::runtime::storage::wal_space::{ENTRY_COST, MAX_WAIT_MS, WalAllowance};
 use crate::schema::command::compaction::Flush;
 use crate::schema::command::{BatchBuilder, Command};
 use crate::schema::settings::Settings;
+use crate::schema::settings::subscription::Subscription;
 
 const SHARD: ShardId = ShardId(1);
 
@@ -577,4 +578,40 @@ fn a_follower_stops_at_an_entry_that_it_does_not_understand() {
         let copy = followed(entries, 1 << 20).state;
         assert_eq!((copy.applied, copy.stopped.is_some()), (1, true));
     }
+}
+
+#[test]
+fn messages_and_other_effects_leave_in_the_order_in_which_they_arose() {
+    let (_, mut shared) = one_of_three();
+    let led = |term| Effect::Led { shard: SHARD, term };
+    shared.effects().push(led(Some(1)));
+    shared.out.tell(nth(1), ToSession::NotLed(SHARD));
+    shared.effects().push(led(None));
+    assert!(matches!(
+        shared.effects()[..],
+        [
+            Effect::Led { term: Some(1), .. },
+            Effect::ToSession { .. },
+            Effect::Led { term: None, .. }
+        ]
+    ));
+}
+
+#[test]
+fn features_see_the_term_and_the_applied_settings_of_their_shard() {
+    let (mut shard, mut shared) = one_of_three();
+    shard.leader = Some(Box::default());
+    shard.state.settings = Some(Settings {
+        epoch: 2,
+        generation: 7,
+        webhooks: vec![Subscription::default(); 3],
+        ..Settings::default()
+    });
+    let term = shard.state.replica.term();
+    let mut leading = shard.leading().unwrap();
+    let (_, cx) = leading.features(&mut shared);
+    assert_eq!(
+        (cx.term, cx.epoch, cx.generation, cx.webhooks),
+        (term, 2, 7, 3)
+    );
 }

@@ -350,3 +350,21 @@ fn two_members_whom_a_block_separates_do_not_hear_each_other() {
     let knows_of_ann = |who| notices(node, who).iter().any(|it| it.speaker == ann.id);
     assert_eq!([bob, cid].map(knows_of_ann), [false, true]);
 }
+
+#[test]
+fn only_audio_without_the_floor_counts_as_refused() {
+    let node = &mut Node::new(2, 1);
+    let ann = User::attach(node, "ann", 1);
+    let group = group_of(node, ann.session, 900, &[]).group;
+    listen(node, ann, group);
+    let floor = request(node, ann, group);
+    let pause_ms = |node: &mut Node, floor: &Floor| {
+        for seq in 0..20 {
+            speak(node, ann, floor, seq);
+        }
+        let client = node.clients.get_mut(&ann.session).unwrap();
+        client.session.take_pause_ms()
+    };
+    assert_eq!(pause_ms(node, &floor), None);
+    assert!(pause_ms(node, &Floor::default()).is_some());
+}
