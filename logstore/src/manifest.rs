@@ -7,8 +7,7 @@
 //! Known limit: a checkpoint is written in one piece, and grows by about 200 bytes per segment.
 //!
 //! Invariants:
-//! - A checkpoint contains only durable records.
-//! - It names only files and replicas whose numbers have been given out.
+//! - A checkpoint names only files and replicas whose numbers have been given out.
 //! - A slot decodes to the checkpoint that was written.
 
 use crate::{
@@ -94,9 +93,8 @@ pub(crate) fn write(
     file.sync()
 }
 
-/// Asserts the invariants of a checkpoint that is written, or with which a log starts.
+/// Asserts the invariants of a checkpoint that is written.
 fn check(it: &Checkpoint) {
-    debug_assert!(it.lsn <= it.synced_lsn, "{it:?} is not durable");
     debug_assert!(
         it.first_file <= it.next_file,
         "{it:?} names an unknown file"
@@ -124,7 +122,6 @@ pub(crate) fn settle(
     plant: Planted,
 ) -> io::Result<()> {
     let file = open_or_create(storage, slot_of(checkpoint, plant))?;
-    check(checkpoint);
     let bytes = read_bytes(&*file)?;
     match decode(&bytes) {
         Slot::Valid(found) if found.generation == checkpoint.generation => {

@@ -483,6 +483,11 @@ impl Replayed {
         let replicas = &mut self.replicas.all;
         self.logs.retain(|key, _| replicas.contains_key(key));
         for (key, state) in replicas {
+            // The record that gave the replica its number may be lost.
+            self.replicas.next_replica = self
+                .replicas
+                .next_replica
+                .max(key.replica.saturating_add(1));
             let log = self.logs.entry(*key).or_default();
             // The reported compaction point must not be past the start of the recovered log.
             state.compacted = state.compacted.min(log.compacted());

@@ -263,6 +263,10 @@ fn a_replica_that_nothing_created_is_damaged_unless_the_loss_was_accepted() {
     let what = "the record that created the replica is not there";
     assert_eq!(damage(&replayed), Some((1, 0, 0, what)));
     assert_eq!(replayed.replicas.all[&A].hard_state.commit, 7);
+    assert!(
+        replayed.replicas.next_replica > A.replica,
+        "its number could be given out again"
+    );
     let accepted = log().frame([control(kind::LOSS_ACCEPTED, 0)]).replayed();
     assert_eq!(damage(&accepted), None);
 }
