@@ -106,9 +106,11 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
                 (reason, pause.max(advised))
             }
         };
-        match causes.iter_mut().find(|(at, _)| *at == target) {
-            Some((_, cause)) => cause.clone_from(&reason),
-            None => causes.extend(driver.ready.is_some().then(|| (target, reason.clone()))),
+        if driver.ready.is_some() {
+            match causes.iter_mut().find(|(at, _)| *at == target) {
+                Some((_, cause)) => cause.clone_from(&reason),
+                None => causes.push((target, reason.clone())),
+            }
         }
         if driver.ready.is_some()
             && driver.started.elapsed() + pause > driver.config.connect_timeout
@@ -139,15 +141,14 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
 
 /// The cause at the first address, and each different one with its address.
 fn describe_causes(causes: &[(Endpoint, String)]) -> String {
-    let mut text = String::new();
-    for (at, cause) in causes {
-        if text.is_empty() {
-            text.clone_from(cause);
-        } else if !text.contains(cause) {
-            text = format!("{text}; at {at}: {cause}");
-        }
-    }
-    text
+    let is_new = |at: usize| causes[..at].iter().all(|(_, it)| *it != causes[at].1);
+    let parts = (0..causes.len())
+        .filter(|at| is_new(*at))
+        .map(|at| match &causes[at] {
+            (_, cause) if at == 0 => cause.clone(),
+            (endpoint, cause) => format!("at {endpoint}: {cause}"),
+        });
+    Vec::from_iter(parts).join("; ")
 }
 
 /// Runs one session: on `successor` if the last session left one, and may leave one in turn.
@@ -540,6 +541,17 @@ mod tests {
             _ = first.accept() => panic!("it is back where it was sent away"),
             _ = second.accept() => {}
         }
+    }
+
+    #[test]
+    fn each_different_cause_is_given_once() {
+        let causes = [
+            ("ws://a:1", "refused"),
+            ("ws://b:1", "HTTP 400"),
+            ("ws://c:1", "refused"),
+        ];
+        let causes = causes.map(|(at, cause)| (at.parse().unwrap(), cause.to_owned()));
+        assert_eq!(describe_causes(&causes), "refused; at ws://b:1: HTTP 400");
     }
 
     #[tokio::test]

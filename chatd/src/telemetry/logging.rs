@@ -55,7 +55,7 @@ const MOVED: [(&str, &str); 5] = [
     ("peer::bootstrap::discovery", "peer::membership::discovery"),
 ];
 
-/// Lets a directive name a module as 0.1.5 did. Of two directives for one module, the later one counts.
+/// Lets a directive name a module as 0.1.5 did. Shorter names go first, because the last directive for a module counts.
 fn with_aliases(filter: &str) -> String {
     let mut directives = Vec::from_iter(
         filter
@@ -71,7 +71,9 @@ fn with_aliases(filter: &str) -> String {
                 .split(' ')
                 .map(|layer| format!("chatd::{layer}::{directive},")),
         );
-        let moved = MOVED.iter().filter(|(old, _)| old.starts_with(module));
+        let moved = MOVED
+            .iter()
+            .filter(|(old, new)| old.starts_with(module) && !new.starts_with(module));
         aliases.extend(moved.map(|(_, new)| format!("chatd::{new}{level},")));
     }
     aliases.concat() + filter
@@ -159,5 +161,6 @@ mod tests {
             "{filter}"
         );
         assert!(!filter.contains("membership"), "{filter}");
+        assert!(!with_aliases("chatd::peer=warn").contains("membership"));
     }
 }

@@ -80,7 +80,7 @@ fn no_layer_adds_methods_to_the_types_of_another() {
             for (name, _) in implemented_types(&source.code) {
                 assert!(
                     name.starts_with(char::is_uppercase),
-                    "{}: import the type",
+                    "{}: an impl names its type by a path: import the type",
                     source.path
                 );
                 let foreign = imports.iter().find(|it| {

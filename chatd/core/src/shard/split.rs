@@ -138,7 +138,7 @@ pub(crate) fn split(shard: &View<'_>, split: Split, changes: &mut Changes) -> St
         discard_undelivered(shard, changes)?;
     } else {
         debug_assert!(
-            is_drained(shard)?,
+            !matches!(is_drained(shard), Ok(false)),
             "the sealed shard {here} has undelivered rows"
         );
     }

@@ -273,7 +273,7 @@ impl Topology {
         if self.is_removed(id) {
             return Err(Refusal::Conflict(format!(
                 "node {id:016x} was removed from the cluster and cannot return: move its data \
-                 directory sender_status, so that it starts as a new node"
+                 directory aside, so that it starts as a new node"
             )));
         }
         let Err(at) = self.members.binary_search_by_key(&id, Member::id) else {

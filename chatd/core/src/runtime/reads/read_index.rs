@@ -18,7 +18,7 @@ const RETRY_MS: u64 = 200;
 
 #[derive(Debug)]
 struct Round {
-    pub(crate) number: u64,
+    number: u64,
     asked_ms: u64,
     reads: Vec<Request>,
     /// The log index that must be applied first, or `None` until the round is confirmed.

@@ -39,7 +39,7 @@ pub(super) fn check_above(id: MsgId, last: &Last) -> Stepped<()> {
     if id.0 <= last.msg_id {
         return refuse(
             Code::Unavailable,
-            "the shard has found no unused message id: try again",
+            "the shard has found no unused message id, which is a bug in chatd",
         );
     }
     Ok(())
