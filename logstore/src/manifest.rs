@@ -95,10 +95,7 @@ pub(crate) fn write(
 
 /// Asserts the invariants of a checkpoint that is written.
 fn check(it: &Checkpoint) {
-    debug_assert!(
-        it.first_file <= it.next_file,
-        "{it:?} names an unknown file"
-    );
+    debug_assert!(it.first_file < it.next_file, "{it:?} names an unknown file");
     debug_assert!(
         it.replicas
             .all

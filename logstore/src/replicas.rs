@@ -140,6 +140,8 @@ impl Replicas {
             return Ok(());
         }
         if header.kind == kind::REPLICA_RETIRED {
+            // The record that gave the replica its number may be lost.
+            self.next_replica = self.next_replica.max(key.replica.saturating_add(1));
             self.all.remove(&key);
             return Ok(());
         }

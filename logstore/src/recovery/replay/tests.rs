@@ -267,6 +267,8 @@ fn a_replica_that_nothing_created_is_damaged_unless_the_loss_was_accepted() {
         replayed.replicas.next_replica > A.replica,
         "its number could be given out again"
     );
+    let retired = log().frame([control(kind::REPLICA_RETIRED, 0)]).replayed();
+    assert!(retired.replicas.next_replica > A.replica);
     let accepted = log().frame([control(kind::LOSS_ACCEPTED, 0)]).replayed();
     assert_eq!(damage(&accepted), None);
 }
