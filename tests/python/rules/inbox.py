@@ -37,6 +37,7 @@ async def events_are_numbered_without_a_gap_across_reconnects_and_kills(world):
 
 @rule("R45")
 async def an_event_frame_is_bounded(world):
+    await world.use(limits__sends_burst=1000)
     alice = await world.session("alice")
     for at in range(20):
         await alice.send({"user": alice.user}, f"{at:02}" * 15_000)

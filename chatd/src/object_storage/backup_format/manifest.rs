@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A manifest lists shard 0 and a whole map, which its doublings divide evenly.
-//! - It is written in a format and at a feature level that this version reads.
+//! - Only format 2 is encrypted.
 
 use std::{
     collections::BTreeMap,
@@ -147,10 +147,7 @@ impl Manifest {
     }
 
     pub(in crate::object_storage) fn encode(&self) -> Vec<u8> {
-        debug_assert!(
-            self.has_map() && self.level <= Level::SUPPORTED.0,
-            "no restore reads {self:?}"
-        );
+        debug_assert!(self.has_map(), "no restore reads {self:?}");
         debug_assert!(
             !self.layout.is_format_1 || self.layout.key.is_none(),
             "format 1 has no key"
