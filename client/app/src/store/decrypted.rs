@@ -222,7 +222,9 @@ impl Db<'_> {
             }
         }
         self.announce(row, &new);
-        self.settle(row, &mut new)?;
+        if !self.doubt_decrypted(row, &mut new)? {
+            self.settle(row, &mut new)?;
+        }
         let old = self.stored(row, new.operation().map_or(new.id(), |it| it.target))?;
         match (old, new.operation()) {
             (None, None) => self.put(row, None, &new),

@@ -118,6 +118,25 @@ impl Db<'_> {
         self.add_unverified(row, &own)
     }
 
+    /// Takes an event that came before a restore and is decrypted after it, so the cluster may have lost it. Returns
+    /// whether its item stays in the outbox.
+    pub(super) fn doubt_decrypted(&self, row: &Row, event: &mut Stored) -> Result<bool> {
+        if event.id() > row.restored_to {
+            return Ok(false);
+        }
+        let own = event
+            .client_id()
+            .filter(|_| event.entry.event.sender == self.me);
+        let item = own.map_or(Ok(None), |it| self.item_with_id(row, it))?;
+        let Some(mut item) = item.filter(|it| it.predates_restore && !it.is_sent) else {
+            return Ok(false);
+        };
+        self.keep_former_id(row, event)?;
+        event.outbox_number = item.number();
+        (item.is_resubmission, item.former_id) = (true, event.id());
+        self.save_item(&item).map(|()| true)
+    }
+
     fn add_unverified(&self, row: &Row, event: &Stored) -> Result<()> {
         self.execute(
             "REPLACE INTO unverified VALUES (?, ?, ?)",
@@ -234,6 +253,72 @@ mod tests {
 
     use super::*;
     use crate::{ChatOptions, store::directory::Directory};
+
+    /// An event of user 1 in an encrypted group, as it is after its decryption.
+    fn own(id: i64, what: &str) -> Stored {
+        let json = format!(r#"{{"conversation": 7, "sender": 1, "msgId": "{id}", {what}}}"#);
+        Stored::of(DetailedEvent::new(
+            serde_json::from_str(&json).unwrap(),
+            Default::default(),
+        ))
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn what_is_decrypted_after_a_restore_does_not_count_as_delivered() -> Result<()> {
+        let folder = tempfile::tempdir()?;
+        let directory = Directory(folder.path().into());
+        let options = ChatOptions::new("", String::new());
+        let (store, _) = directory.open(&directory.lock().await?, 1, &options)?;
+        let sent_ms = 1_800_000_000_000;
+        let id = id_at(sent_ms);
+        let edit = format!(
+            r#""operation": {{"opId": "Ag==", "target": "{id}", "edited": {{"content": {{"text": "new"}}}}}}"#
+        );
+        let events = [
+            own(
+                id,
+                r#""message": {"clientMsgId": "AQ==", "content": {"text": "old"}}"#,
+            ),
+            own(id + 1, &edit),
+            own(
+                id + 2,
+                r#""message": {"clientMsgId": "Aw==", "content": {"text": "unanswered"}}"#,
+            ),
+        ];
+        store.write(|db| {
+            db.change(7, |row| {
+                db.set_encrypted(row)?;
+                events.iter().try_for_each(|it| {
+                    let is_sent = it.id() != id + 2;
+                    db.enqueue(Item {
+                        stored: it.clone(),
+                        is_sent,
+                        ..Item::default()
+                    })?;
+                    db.queue_ciphertext(row, it)
+                })
+            })?;
+            db.store_restore(sent_ms, true)?;
+            db.store_mls(chat_e2ee::internal::Change {
+                group: Some(chat_wire::ids::GroupId(7)),
+                entries: events
+                    .iter()
+                    .map(|it| (it.entry.clone(), Default::default()))
+                    .collect(),
+                ..Default::default()
+            })?;
+            db.store_verified(7, 0)?;
+            let queued = db.queued(7, 10)?;
+            assert_eq!(
+                Vec::from_iter(queued.iter().map(|it| it.stored.content())),
+                events.each_ref().map(Stored::content)
+            );
+            // The message that is sent again replaces its copy.
+            db.store_answer(queued[2].number(), Ok(id + 9))?;
+            assert!(db.stored(&db.row(7)?, id + 2)?.is_none());
+            Ok(())
+        })
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_second_restore_shows_the_loss_of_a_message_that_survived_the_first() -> Result<()> {

@@ -72,6 +72,8 @@ async fn send_next(shared: &Shared, conversation: u64) -> Result<()> {
             return send_operation(shared, &link, &first).await;
         }
         let row = link.known_row(conversation).await?;
+        // An event from before a restore must not be taken for the answer to this attempt.
+        shared.decrypted(conversation, row.restored_to).await?;
         let check_support = |it: &Item| {
             if row.is_encrypted || it.stored.extras.is_empty() {
                 Ok(())
