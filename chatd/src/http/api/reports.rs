@@ -9,7 +9,7 @@ use chat_proto::{
 use chatd_core::base::level::Feature;
 use chatd_core::rpc::service::moderation::{Reports, ShownReport};
 use chatd_core::rpc::service::{Call, Query, Reply};
-use chatd_core::schema::command::media::find_address;
+use chatd_core::schema::command::media::{find_address, find_last_address};
 use chatd_core::schema::command::moderation::Resolve;
 use chatd_core::schema::rows::moderation::ReportId;
 use chatd_core::schema::settings::subscription::Subscription;
@@ -196,14 +196,14 @@ async fn show_report(context: &Context, mut shown: ShownReport) -> Result<Report
             .chain([file])
             .flat_map(|it| [&mut it.url, &mut it.thumbnail_url])
         {
-            if let Some(address) = find_address(url)
-                .map(|it| it.to_string())
-                .filter(|it| shown.report.files.contains(it))
+            let addresses = [find_last_address(url), find_address(url)];
+            let mut addresses = addresses.iter().flatten().map(ToString::to_string);
+            if let Some(address) = addresses.find(|it| shown.report.files.contains(it))
                 && let Some(signed) =
                     Box::pin(context.api.eraser.media()?.sign_withdrawn(&address)).await?
             {
                 // The fragment has the key of an encrypted file.
-                url.replace_range(..url.find('#').unwrap_or(url.len()), &signed);
+                url.replace_range(..url.rfind("#chatd-key=").unwrap_or(url.len()), &signed);
             }
         }
     }

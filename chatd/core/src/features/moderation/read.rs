@@ -18,7 +18,7 @@ use crate::replication::store::{Key, Range, ReadRows, Unreadable};
 use crate::rpc::page::HistoryFrom;
 use crate::rpc::parts::Part;
 use crate::rpc::service::moderation::{Reports, ShownReport};
-use crate::schema::command::media::find_address;
+use crate::schema::command::media::{find_address, find_last_address};
 use crate::schema::command::report::{Report, Seen};
 use crate::schema::rows::family;
 use crate::schema::rows::group::{self, Group, load_join_id};
@@ -207,12 +207,16 @@ pub(crate) fn evidence(
     if let Some(content) = &content
         && has_feature(store, Feature::OwnCopies)?
     {
-        let files = content
-            .files()
-            .take(MESSAGE_FILES)
-            .flat_map(|it| [&it.url, &it.thumbnail_url])
-            .filter_map(|it| find_address(it));
-        report.files = files.map(|it| it.to_string()).collect();
+        let files = content.files().take(MESSAGE_FILES);
+        let urls = Vec::from_iter(files.flat_map(|it| [&it.url, &it.thumbnail_url]));
+        // A report keeps a limited number of files, so those that the SDKs show come first.
+        let shown = urls.iter().filter_map(|it| find_last_address(it));
+        for address in shown.chain(urls.iter().filter_map(|it| find_address(it))) {
+            let address = address.to_string();
+            if !report.files.contains(&address) {
+                report.files.push(address);
+            }
+        }
     }
     let reporter = masks::of(store).erased(UserId(report.id.reporter))?;
     let own = stored.filter(|it| it.report.reporter_erasure == reporter.erasure);

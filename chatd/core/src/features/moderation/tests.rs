@@ -569,7 +569,7 @@ fn a_muted_user_pins_no_own_copy_of_a_message_to_an_erased_user() {
 }
 
 #[test]
-fn a_report_keeps_no_file_of_a_third_user() {
+fn a_report_keeps_each_file_of_the_author_that_a_client_may_show() {
     let Team {
         mut node,
         group,
@@ -578,9 +578,10 @@ fn a_report_keeps_no_file_of_a_third_user() {
         cid,
         ..
     } = Team::new(false);
-    let [url, thumbnail_url] = [bob, ann].map(|it| format!("{:016x}{:016x}{:032x}", it.id, 1, 7));
+    let [in_path, in_query, thumbnail_url] =
+        [(bob, 1), (bob, 2), (ann, 1)].map(|(it, id)| format!("{:016x}{id:016x}{:032x}", it.id, 7));
     let media = frame::MediaReference {
-        url: url.clone(),
+        url: format!("/v1/media/{in_path}?/v1/media/{in_query}"),
         thumbnail_url,
         ..Default::default()
     };
@@ -590,7 +591,7 @@ fn a_report_keeps_no_file_of_a_third_user() {
     };
     let id = bob.write(&mut node, Body::Send(send)).unwrap().msg_id;
     report(&mut node, cid, group, id).unwrap();
-    assert_eq!(reports(&mut node)[0].report.files, [url]);
+    assert_eq!(reports(&mut node)[0].report.files, [in_query, in_path]);
 }
 
 #[test]

@@ -148,6 +148,15 @@ pub fn find_address(url: &str) -> Option<Address> {
     parts.find_map(|part| part.parse().ok())
 }
 
+/// The address that follows the last media path anywhere in a URL. The SDKs of version 0.1.5 load that file, even if
+/// it is in the query or the fragment.
+#[must_use]
+pub fn find_last_address(url: &str) -> Option<Address> {
+    let (_, rest) = url.rsplit_once(chat_proto::media::PATH)?;
+    let mut parts = rest.split(|it: char| !it.is_ascii_alphanumeric());
+    parts.next()?.parse().ok()
+}
+
 /// An outbox entry that tells a file's shard that a report names the file, or no longer does.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct FileReport {

@@ -123,9 +123,12 @@ async fn a_reported_file_stays_for_the_backend_alone_until_its_last_report_is_re
             api.get("/users/sam/conversations/user:ann/messages")["items"][0]["id"] == sent["id"]
         });
     };
-    for name in ["ann", "bob"] {
+    // The SDKs of version 0.1.5 also show a file that is named in the fragment.
+    for (name, path) in [("ann", "/#/v1/media/"), ("bob", "/v1/media/")] {
+        let mut named = file.clone();
+        named.url = file.url.replace("/v1/media/", path);
         let sent = mal
-            .send(Target::name(name), Content::Media(file.clone()))
+            .send(Target::name(name), Content::Media(named))
             .await?
             .await?;
         connect(&[&node], name)
@@ -140,8 +143,10 @@ async fn a_reported_file_stays_for_the_backend_alone_until_its_last_report_is_re
     assert_eq!(http("GET", &file.url, "", b"")?.status, 404);
     let reports = api.all("/reports");
     let origin = file.url.split("/v1/media/").next().unwrap();
-    let kept = format!("{origin}{}", text(&reports[0]["content"]["media"]["url"]));
+    let mut kept = String::new();
     for report in &reports {
+        kept = format!("{origin}{}", text(&report["content"]["media"]["url"]));
+        assert!(!kept.contains('#'), "{kept}");
         assert_eq!(http("GET", &kept, "", b"")?.text(), "evidence");
         api.ok(
             "DELETE",
