@@ -175,7 +175,7 @@ test("an encrypted text is not translated, and is not forwarded if the user decl
   await eventually(plain, ["the end"]);
 });
 
-test("a forwarded file waits through an outage, also after its dialog has closed", options, async () => {
+test("a forwarded file waits through an outage, and survives a reload", options, async () => {
   const [nia, ove] = [await server.user("nia"), await server.user("ove")];
   await ove.send("pam", "hello");
   await sendFiles(nia, "pam", [new File(["the plan"], "plan.txt")], { caption: "for Ove" });
@@ -184,7 +184,7 @@ test("a forwarded file waits through an outage, also after its dialog has closed
   await page.route(/\/v1\/media\/[0-9a-f]{64}/, (route) => route.abort());
   await act(page, "for Ove", "Forward");
   await Promise.all([page.waitForEvent("requestfailed"), button(page, "Send to ove").click()]);
-  await page.keyboard.press("Escape");
+  await Promise.all([page.waitForEvent("requestfailed"), page.reload()]);
   await page.unrouteAll();
   const { content } = await until("it has arrived", () => received.find((it) => it.text === "for Ove"));
   assert.equal(content.type === "media" && (await (await download(ove, content)).text()), "the plan");

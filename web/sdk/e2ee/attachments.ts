@@ -2,16 +2,13 @@
 
 import type { ChatClient } from "../client.js";
 import { ErrorCode, refuse } from "../errors.js";
-import { hex } from "../ids.js";
 import { download, preparePicture, upload, type UploadOptions } from "../media.js";
 import { discardUpload } from "../media/sending.js";
 import { SECRET_BYTES } from "../storage/local-files.js";
 import type { MediaContent } from "../types.js";
 import { joinUrl, splitUrl } from "../files/attachment-url.js";
-import { checkSize, NO_AAD, OPAQUE, sealFile } from "../files/sealing.js";
-import { aesGcm, digest } from "../files/webcrypto.js";
+import { checkSize, OPAQUE, openFile, sealFile, TAG_BYTES } from "../files/sealing.js";
 
-const TAG_BYTES = 16;
 /** A `blob:` URL has the application's origin, so types that can hold a script, such as HTML and SVG, are dropped. */
 const SAFE_TYPE =
   /^(image\/(avif|gif|jpeg|png|webp)|(audio|video)\/(aac|flac|mp[34]|mpeg|ogg|opus|quicktime|wav|webm|x-(flac|m4a|wav)))(?=;|$)/;
@@ -53,12 +50,5 @@ export async function downloadEncrypted(
   const { sizeBytes = 0, mimeType = "" } = media;
   checkSize(sizeBytes);
   const stored = await download(client, { url, sizeBytes: sizeBytes && sizeBytes + TAG_BYTES }, options);
-  const ciphertext = new Uint8Array(await stored.arrayBuffer());
-  // AES-GCM alone would let a sender make one file that decrypts differently under two keys.
-  const isIntact = hex(await digest("SHA-256", ciphertext)) === hex(secrets.sha256);
-  const bytes =
-    isIntact && (await aesGcm.decrypt(secrets.key, secrets.nonce, NO_AAD, ciphertext).catch(() => undefined));
-  if (!bytes)
-    refuse(ErrorCode.UNDECRYPTABLE, "the file does not match its message, so it was altered or the key is wrong");
-  return new Blob([bytes], { type: SAFE_TYPE.exec(mimeType)?.[0] ?? OPAQUE });
+  return openFile(stored, secrets, SAFE_TYPE.exec(mimeType)?.[0] ?? OPAQUE);
 }

@@ -1,13 +1,13 @@
 /** Uploads the files of one queued message. It is loaded on demand, because many clients send none. */
 
 import { clone } from "@bufbuild/protobuf";
-import { ErrorCode, refuse } from "../errors.js";
+import { ErrorCode, refuse, type ChatError } from "../errors.js";
 import type { Transport } from "../files/address.js";
-import { joinUrl } from "../files/attachment-url.js";
-import { sealFile } from "../files/sealing.js";
-import { uploadWithRetries } from "../files/transfer.js";
+import { joinUrl, splitUrl } from "../files/attachment-url.js";
+import { openFile, sealFile } from "../files/sealing.js";
+import { downloadFromAnyServer, uploadWithRetries } from "../files/transfer.js";
 import { SendSchema, type Send } from "../gen/chat_pb.js";
-import { filesOf, getLocal, parseLocal } from "../storage/local-files.js";
+import { deleteLocal, filesOf, getLocal, parseLocal, putLocal } from "../storage/local-files.js";
 import type { Queued } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 
@@ -38,13 +38,32 @@ export async function uploadFiles(
     reportedAt = Date.now();
     options.onProgress(Math.min((done + sent) / total, 1));
   };
+  const copy = async (url: string, type: string): Promise<Blob> => {
+    const source = splitUrl(
+      parseLocal(url)?.source ?? refuse(ErrorCode.NOT_FOUND, "this device no longer has the file: choose it again"),
+    );
+    const stored = await downloadFromAnyServer(server, source, signal);
+    const plain = source.secrets ? await openFile(stored, source.secrets, type) : stored.slice(0, stored.size, type);
+    await putLocal(storage, plain, url);
+    // The message may have been cancelled meanwhile.
+    if (signal.aborted) await deleteLocal(storage, [url]);
+    return plain;
+  };
   for (const file of filesOf(ready)) {
     for (const field of ["url", "thumbnailUrl"] as const) {
       const local = parseLocal(file[field]);
       if (!local) continue;
+      // A browser recognizes the format of a thumbnail by itself.
+      const type = field === "url" ? file.mimeType : "image/jpeg";
       const plain =
         (await getLocal(storage, file[field])) ??
-        refuse(ErrorCode.NOT_FOUND, "this device no longer has the file: choose it again");
+        (await copy(file[field], type).catch((error: ChatError) => {
+          // The copy of a picture does without a thumbnail that is gone.
+          if (field === "url" || !local.source || error.retryable || signal.aborted) throw error;
+          file.thumbnailUrl = "";
+        }));
+      if (!plain) continue;
+      if (field === "url") file.sizeBytes = BigInt(plain.size);
       const { blob = plain, secrets = undefined } = isEncrypted ? await sealFile(plain, local.secret) : {};
       const name = isEncrypted ? "" : field === "url" ? file.name : "thumbnail";
       const transfer = { id: local.id, name, patienceMs: PATIENCE_MS, signal, ...(field === "url" && { onProgress }) };

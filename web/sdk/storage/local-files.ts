@@ -1,6 +1,7 @@
 /**
  * The files of queued messages. Until its upload has finished, a message names a file by a URL of the form
  * `local:ID.SECRET`. The id lets the upload resume, and the secret gives an encrypted file the same bytes each time.
+ * A copy of a file of the server adds `/` and the URL of that file, which the queue downloads first.
  */
 
 import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
@@ -11,14 +12,14 @@ import type { ChatStorage } from "./storage.js";
 
 /** A key of 16 bytes and a nonce of 12. */
 export const SECRET_BYTES = 28;
-const LOCAL = /^local:(\d{1,20})\.([\w-]{38})$/;
+const LOCAL = /^local:(\d{1,20})\.([\w-]{38})(?:\/(.+))?$/s;
 
 /** The files that a storage cannot hold. They last as long as the page or the process. */
 const unstored = new WeakMap<ChatStorage, Map<string, Blob>>();
 
-export function parseLocal(url: string): { id: bigint; secret: Uint8Array } | undefined {
-  const [, id, secret] = LOCAL.exec(url) ?? [];
-  return id && secret ? { id: BigInt(id), secret: base64Decode(secret) } : undefined;
+export function parseLocal(url: string): { id: bigint; secret: Uint8Array; source?: string } | undefined {
+  const [, id, secret, source] = LOCAL.exec(url) ?? [];
+  return id && secret ? { id: BigInt(id), secret: base64Decode(secret), source } : undefined;
 }
 
 interface Item {
@@ -37,9 +38,13 @@ export function localUrls(item: Item): string[] {
     .filter((url) => LOCAL.test(url));
 }
 
+export function newLocalUrl(source?: string): string {
+  const secret = base64Encode(crypto.getRandomValues(new Uint8Array(SECRET_BYTES)), "url");
+  return `local:${randomId()}.${secret}${source ? `/${source}` : ""}`;
+}
+
 /** Resolves with the file's URL. */
-export async function putLocal(storage: ChatStorage, file: Blob): Promise<string> {
-  const url = `local:${randomId()}.${base64Encode(crypto.getRandomValues(new Uint8Array(SECRET_BYTES)), "url")}`;
+export async function putLocal(storage: ChatStorage, file: Blob, url = newLocalUrl()): Promise<string> {
   // A full disk must not keep a file from being sent.
   const isStored = await storage.putFile?.(keyOf(url), file).then(
     () => true,

@@ -1,31 +1,18 @@
 /** The dialog that sends a copy of a message to other conversations. */
 
 import { useEffect, useRef, useState, type ReactElement } from "react";
-import { backoffMs } from "../../backoff.js";
-import { ChatError, ErrorCode, wasNotQueued } from "../../errors.js";
-import type { ChatClient, Conversation, MediaContent, Message } from "../../index.js";
-import { queueFiles } from "../../media/queueing.js";
+import { ErrorCode, wasNotQueued, type ChatError } from "../../errors.js";
+import type { Conversation, MediaContent, Message } from "../../index.js";
+import { newLocalUrl } from "../../storage/local-files.js";
 import { useModel, type Model } from "../model.js";
 import { useTexts } from "../texts.js";
 import { Avatar } from "../widgets/avatar.js";
-import { filesIn, isOwnHost, readFile } from "../widgets/file-source.js";
+import { filesIn, isOwnHost } from "../widgets/file-source.js";
 import { Icon } from "../widgets/icon.js";
 import { previewText } from "../widgets/rich-text.js";
 import { Dialog, useWork } from "./dialog.js";
 
 const MAX_CHOICES = 50;
-
-/** Waits through an outage. */
-async function copyOf(client: ChatClient, media: MediaContent): Promise<File> {
-  for (let failures = 0; ; failures++) {
-    try {
-      return new File([await readFile(client, media)], media.name ?? "", { type: media.mimeType });
-    } catch (error) {
-      if (!(error instanceof ChatError && error.retryable)) throw error;
-    }
-    await new Promise((resolve) => setTimeout(resolve, backoffMs(failures)));
-  }
-}
 
 /** Resolves once the copy is sent. The files are copied, so that each message can be deleted or encrypted without the other. */
 async function forward({ client, options }: Model, { content, text }: Message, to: bigint): Promise<unknown> {
@@ -40,17 +27,14 @@ async function forward({ client, options }: Model, { content, text }: Message, t
       return isKept ? new Promise(() => undefined) : sent;
     });
   if (client.status === "closed") return client.ready();
-  if (own.length === 0) return outcome(client.send(to, { type: "text", text: caption, fields }));
-  // Until the queue has the files, leaving the page would lose the copy.
-  const warn = (event: Event): void => event.preventDefault();
-  addEventListener("beforeunload", warn);
-  try {
-    const files = [];
-    for (const it of own) files.push({ file: await copyOf(client, it), durationMs: it.durationMs });
-    return outcome((await queueFiles(client, to, files, { caption, fields })).sent);
-  } finally {
-    removeEventListener("beforeunload", warn);
-  }
+  const [first, ...moreFiles] = own.map(
+    ({ url, thumbnailUrl, name, mimeType, sizeBytes, durationMs, dimensions }): MediaContent => ({
+      ...{ type: "media", url: newLocalUrl(url), name, mimeType, sizeBytes, durationMs, dimensions },
+      thumbnailUrl: isOwnHost(client, thumbnailUrl) ? newLocalUrl(thumbnailUrl) : undefined,
+    }),
+  );
+  if (!first) return outcome(client.send(to, { type: "text", text: caption, fields }));
+  return outcome(client.queueSend(to, { ...first, moreFiles, caption, fields }, {}, { hasLocalFiles: true }));
 }
 
 export function Forward(props: { message: Message; isEncrypted: boolean; onClose: () => void }): ReactElement {

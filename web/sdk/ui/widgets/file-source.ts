@@ -39,11 +39,14 @@ export function picturesIn(client: ChatClient, content: Content): MediaContent[]
 }
 
 export async function readFile(client: ChatClient, media: MediaContent, signal?: AbortSignal): Promise<Blob> {
-  if (parseLocal(media.url)) return (await getLocal(client.settings.storage, media.url)) ?? new Blob();
-  const read = splitUrl(media.url).secrets
+  const local = parseLocal(media.url);
+  const copy = local && (await getLocal(client.settings.storage, media.url));
+  if (copy || (local && !local.source)) return copy ?? new Blob();
+  const url = local?.source ?? media.url;
+  const read = splitUrl(url).secrets
     ? (await import("../../e2ee/attachments.js")).downloadEncrypted
     : (await import("../../media/transfer.js")).download;
-  return read(client, media, { signal });
+  return read(client, { ...media, url }, { signal });
 }
 
 /** Offers a file for download, also from another origin. */
