@@ -250,7 +250,14 @@ async fn command(global: &Global, options: Options, device: &mut Device) -> Resu
             with,
             msg_id,
             reason,
-        } => report_message(global, device, &with, msg_id, reason).await?,
+        } => {
+            let group = find(device, &with).await?;
+            entry(device, group, msg_id)?;
+            device
+                .report(group, msg_id, reason.unwrap_or_default())
+                .await?;
+            super::reports::reported(global, msg_id);
+        }
         Options::Search(options) => {
             let within = match &options.within {
                 Some(with) => Some(find(device, with).await?.into()),
@@ -314,28 +321,6 @@ async fn command(global: &Global, options: Options, device: &mut Device) -> Resu
             show::devices(global.output, device, group).await?;
         }
     }
-    Ok(())
-}
-
-async fn report_message(
-    global: &Global,
-    device: &mut Device,
-    with: &Typed,
-    msg_id: i64,
-    reason: Option<String>,
-) -> Result<(), Failure> {
-    let group = find(device, with).await?;
-    let Some(content) = entry(device, group, msg_id)?.reported_content() else {
-        return Err(Failure::new(
-            FAILED,
-            format!("{msg_id} is not a message that this device can read"),
-        ));
-    };
-    let (client, reason) = (device.client(), reason.unwrap_or_default());
-    client
-        .report(group.into(), msg_id, reason, Some(content))
-        .await?;
-    super::reports::reported(global, msg_id);
     Ok(())
 }
 

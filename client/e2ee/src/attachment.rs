@@ -6,12 +6,20 @@ pub(crate) mod stream;
 use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use chat_client::{Content, media::Upload};
-use chat_wire::frame::{AttachmentKey, MediaReference, content::Kind, event::What};
+use chat_client::{Content, Extras, client::internal, media::Upload};
+use chat_proto::frame::{Body, Report};
+use chat_wire::{
+    frame::{AttachmentKey, MediaReference, content::Kind, event::What},
+    ids::GroupId,
+};
 use mls_rs::CipherSuiteProvider as _;
 use sha2::{Digest as _, Sha256};
 
-use crate::{Device, Entry, Error, Plaintext, keys::suite};
+use crate::{
+    Device, Entry, Error, Plaintext,
+    entry::{Reactors, apply},
+    keys::suite,
+};
 
 /// The largest encrypted file, in bytes. [`Device`] and browsers encrypt a file in memory.
 pub const ATTACHMENT_BYTES: u64 = 100 * 1024 * 1024;
@@ -32,8 +40,48 @@ pub fn url_with_key(url: &str, key: Option<&AttachmentKey>) -> String {
     format!("{url}{KEY_MARK}{}", parts.join("."))
 }
 
+impl Device {
+    /// Reports a message to the app's moderators, with its decrypted content and the keys of all its files.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if this device cannot read the message, [`Error::Storage`] or [`Error::Request`].
+    pub async fn report(&self, group: GroupId, msg_id: i64, reason: String) -> Result<(), Error> {
+        let (mut message, mut extras) = (Entry::default(), Extras::default());
+        for (entry, album) in self.log(group)? {
+            let is_edit =
+                matches!(&entry.event.what, Some(What::Operation(it)) if it.target == msg_id);
+            if entry.event.msg_id == msg_id {
+                (message, extras.more_files) = (entry, album.more_files);
+            } else if is_edit
+                && apply(
+                    &mut message,
+                    &mut Reactors::new(),
+                    entry,
+                    self.client().user(),
+                )
+            {
+                extras.more_files = album.more_files;
+            }
+        }
+        let unreadable = || {
+            Error::Invalid(format!(
+                "{msg_id} is not a message that this device can read"
+            ))
+        };
+        let content = message.reported_content().ok_or_else(unreadable)?;
+        let report = Report {
+            conversation: group.0,
+            msg_id,
+            reason,
+            content: Some(internal::join_content(content, &extras)),
+        };
+        internal::ask(self.client(), Body::Report(report)).await?;
+        Ok(())
+    }
+}
+
 impl Entry {
-    /// The content for a report of this message. The URL of its file has the key, so that moderators can read it.
+    /// The content for a report of this message, with its first file. The URL has the key, so that moderators can read it.
     #[must_use]
     pub fn reported_content(&self) -> Option<chat_wire::frame::Content> {
         let Some(What::Message(message)) = &self.event.what else {

@@ -35,7 +35,7 @@ use crate::{
     entry,
     keys::Keys,
     storage::{Backend, Change, in_database},
-    store::state_name,
+    store::{Album, state_name},
 };
 
 const VOICE_LABEL: &[u8] = b"chatd voice v1";
@@ -84,9 +84,13 @@ impl Device {
     /// # Errors
     /// [`Error::Storage`].
     pub fn transcript(&self, group: GroupId) -> Result<Vec<Entry>, Error> {
+        let entries = self.log(group)?.into_iter().map(|it| it.0);
+        Ok(entry::fold(entries.collect(), self.client.user()))
+    }
+
+    pub(crate) fn log(&self, group: GroupId) -> Result<Vec<(Entry, Album)>, Error> {
         let log = self.load(group)?.state.log;
-        let entries = self.store.folder()?.entries(group, &log, 0, log.bytes)?;
-        Ok(entry::fold(entries, self.client.user()))
+        self.store.folder()?.entries(group, &log, 0, log.bytes)
     }
 
     /// Deletes the files that the user's deletions and edits have left without a message.
@@ -156,8 +160,12 @@ impl Device {
         let (entries, envelopes) = (&mut conversation.entries, &mut conversation.envelopes);
         match &self.store {
             Backend::Folder(store) => {
-                store.append(group, &mut state.log, entries)?;
-                entries.clear();
+                let mut albums = envelopes.drain(..).map(|it| Album {
+                    more_files: it.extras.more_files,
+                });
+                let with_album = |entry| (entry, albums.next().unwrap_or_default());
+                let logged = Vec::from_iter(entries.drain(..).map(with_album));
+                store.append(group, &mut state.log, &logged)?;
                 store.write(&state_name(group), state)?;
             }
             Backend::Database(storage) => {

@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chat_wire::ids::GroupId;
+use chat_wire::{frame::MediaReference, ids::GroupId};
 use prost::Message;
 use rustix::{
     fs::{FlockOperation, flock},
@@ -39,6 +39,13 @@ pub(crate) struct Log {
     /// The application has taken the entries before this offset.
     #[prost(uint64, tag = "3")]
     pub(crate) taken_bytes: u64,
+}
+
+/// The files that follow the first of an entry. They are encoded as one more field of it, which earlier versions skip.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Album {
+    #[prost(message, repeated, tag = "15")]
+    pub(crate) more_files: Vec<MediaReference>,
 }
 
 #[derive(Debug)]
@@ -133,13 +140,18 @@ impl Store {
         &self,
         group: GroupId,
         log: &mut Log,
-        entries: &[Entry],
+        entries: &[(Entry, Album)],
     ) -> Result<(), Error> {
         if entries.is_empty() {
             return Ok(());
         }
         let path = self.log_path(group, log.number);
-        let encoded = entries.iter().map(Message::encode_length_delimited_to_vec);
+        let encoded = entries.iter().map(|(entry, album)| {
+            let record = [entry.encode_to_vec(), album.encode_to_vec()].concat();
+            let mut length = Vec::new();
+            prost::encoding::encode_varint(record.len() as u64, &mut length);
+            [length, record].concat()
+        });
         let bytes = encoded.collect::<Vec<_>>().concat();
         at(&path, || {
             let file = private(&path)?;
@@ -158,7 +170,7 @@ impl Store {
         log: &Log,
         from: u64,
         to: u64,
-    ) -> Result<Vec<Entry>, Error> {
+    ) -> Result<Vec<(Entry, Album)>, Error> {
         if from >= to {
             return Ok(Vec::new());
         }
@@ -168,7 +180,9 @@ impl Store {
             File::open(&path)?.read_exact_at(&mut bytes, from)?;
             let (mut rest, mut entries) = (&bytes[..], Vec::new());
             while !rest.is_empty() {
-                entries.push(Entry::decode_length_delimited(&mut rest).map_err(|_| corrupt())?);
+                let album = Album::decode_length_delimited(rest).map_err(|_| corrupt())?;
+                let entry = Entry::decode_length_delimited(&mut rest).map_err(|_| corrupt())?;
+                entries.push((entry, album));
             }
             Ok(entries)
         })
@@ -216,19 +230,24 @@ mod tests {
         }
     }
 
+    fn logged(problem: &str) -> (Entry, Album) {
+        let more_files = vec![MediaReference::default(); problem.len()];
+        (entry(problem), Album { more_files })
+    }
+
     #[test]
     fn entries_whose_state_was_never_written_are_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let (store, group) = (Store::open(folder.path()).unwrap(), GroupId(7));
         let mut log = Log::default();
-        store.append(group, &mut log, &[entry("first")]).unwrap();
+        store.append(group, &mut log, &[logged("first")]).unwrap();
         let mut lost = log;
         store
-            .append(group, &mut lost, &[entry("before a crash")])
+            .append(group, &mut lost, &[logged("before a crash")])
             .unwrap();
-        store.append(group, &mut log, &[entry("second")]).unwrap();
+        store.append(group, &mut log, &[logged("second")]).unwrap();
         let read = store.entries(group, &log, 0, log.bytes).unwrap();
-        assert_eq!(read, [entry("first"), entry("second")]);
+        assert_eq!(read, [logged("first"), logged("second")]);
     }
 
     #[test]

@@ -78,6 +78,34 @@ async fn the_report_of_an_encrypted_file_keeps_its_key_when_the_author_deletes_i
 }
 
 #[tokio::test]
+async fn chatctl_reports_every_file_of_an_encrypted_album() -> Result<()> {
+    let world = World::start()?;
+    let ben = world.open("ben").await?;
+    world.chatctl("--as ana e2ee init")?;
+    let id = encrypted_direct(&ben, "ana").await?;
+    let file = |name| -> Result<_> {
+        let mut file = chat_app::OutgoingFile::default();
+        file.path = world.file(name, 100)?;
+        Ok(file)
+    };
+    let files = vec![file("first")?, file("second")?];
+    ben.send_files(id, files, "look", Default::default())
+        .await?;
+    let mut view = View::of(&ben, id);
+    let message = view
+        .find(|it| it.text == "look" && it.unsent.is_none())
+        .await?
+        .id;
+    ben.edit(id, message, "edited", Vec::new()).await?;
+    flush(&ben).await?;
+    world.chatctl(&format!("--as ana e2ee report {id} {message}"))?;
+    let reports = world.api("GET", "/reports", "")?;
+    assert!(reports.contains("edited"), "{reports}");
+    assert_eq!(reports.matches("#chatd-key=").count(), 2, "{reports}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn members_pins_reports_and_blocks_work_in_every_group() -> Result<()> {
     let world = World::start()?;
     let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);

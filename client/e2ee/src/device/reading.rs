@@ -2,7 +2,7 @@
 
 use std::mem::take;
 
-use chat_client::Code;
+use chat_client::{Code, DetailedEvent};
 use chat_wire::{
     frame::{self, content, event::What, operation},
     ids::{ConversationId, GroupId},
@@ -13,7 +13,7 @@ use super::{Device, INBOX_LAG};
 use crate::{
     Entry, Error,
     conversation::Conversation,
-    store::{Log, state_name},
+    store::{Album, Log, state_name},
 };
 
 /// How often a device asks by itself to be added before it has success. Each request costs the group a
@@ -60,7 +60,8 @@ impl Device {
             None if event.hidden => {}
             _ if event.msg_id <= before => {}
             _ if event.group_seq == conversation.state.group_seq + 1 => {
-                conversation.process(&self.keys, event.clone());
+                let detailed = DetailedEvent::new(event.clone(), Default::default());
+                self.process_detailed(&mut conversation, detailed)?;
                 self.keep(&mut conversation).await?;
             }
             _ => self.catch_up(&mut conversation).await?,
@@ -117,7 +118,7 @@ impl Device {
             log.taken_bytes = log.bytes;
             self.save(&mut conversation)?;
         }
-        Ok(entries)
+        Ok(entries.into_iter().map(|it| it.0).collect())
     }
 
     /// Rewrites the log without the plaintext of a deleted message and of its edits.
@@ -130,9 +131,10 @@ impl Device {
         for (from, to) in [(0, old.taken_bytes), (old.taken_bytes, old.bytes)] {
             let mut entries = self.store.folder()?.entries(group, &old, from, to)?;
             entries.retain(
-                |it| !matches!(&it.event.what, Some(What::Operation(op)) if op.target == msg_id),
+                |it| !matches!(&it.0.event.what, Some(What::Operation(op)) if op.target == msg_id),
             );
-            for entry in entries.iter_mut().filter(|it| it.event.msg_id == msg_id) {
+            for (entry, album) in entries.iter_mut().filter(|it| it.0.event.msg_id == msg_id) {
+                *album = Album::default();
                 // The server must not be able to hide a change of devices.
                 if !matches!(entry.event.what, Some(What::GroupChange(_))) {
                     (entry.event.what, entry.attachment) = (None, None);
