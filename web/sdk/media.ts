@@ -3,7 +3,7 @@
 import type { Connection } from "./connection.js";
 import { toId } from "./ids.js";
 import { onServer } from "./files/address.js";
-import { preparePicture } from "./media/picture.js";
+import { preparePicture } from "./files/picture.js";
 import { discardUpload } from "./media/sending.js";
 import type { UploadOptions } from "./files/transfer.js";
 import { upload } from "./media/transfer.js";
@@ -11,7 +11,7 @@ import type { Id, MediaContent } from "./types.js";
 
 export { pendingFile, sendFiles, type OutgoingFile } from "./media/queueing.js";
 export type { UploadOptions } from "./files/transfer.js";
-export { preparePicture, type Picture } from "./media/picture.js";
+export { preparePicture, type Picture } from "./files/picture.js";
 export { download, mediaUrl, newUploadId, upload } from "./media/transfer.js";
 export type { MediaContent as Media };
 

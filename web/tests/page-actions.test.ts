@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import type { Page } from "playwright-core";
 import { createEncryptedGroup } from "../sdk/e2ee.js";
-import { download, sendFiles } from "../sdk/media.js";
+import { download, sendFiles, upload } from "../sdk/media.js";
 import { act, agree, Browsers, button, check, composer, message, say, withoutChromium } from "./support/browser.js";
 import { device } from "./support/encrypted.js";
 import { Server } from "./support/server.js";
@@ -71,6 +71,7 @@ test(
     await page.getByRole("log").getByText("This message was deleted").waitFor();
     assert.ok(content.type === "media" && content.caption === "trip" && content.moreFiles?.length === 4);
     assert.match(await (await download(ben, content)).text(), /^.PNG/);
+    assert.match(await (await download(ben, { url: content.thumbnailUrl ?? "" })).text(), /^RIFF/);
   },
 );
 
@@ -188,4 +189,37 @@ test("a forwarded file waits through an outage, and survives a reload", options,
   await page.unrouteAll();
   const { content } = await until("it has arrived", () => received.find((it) => it.text === "for Ove"));
   assert.equal(content.type === "media" && (await (await download(ove, content)).text()), "the plan");
+});
+
+test("a forwarded picture loses its metadata and a thumbnail that is gone", options, async () => {
+  const [al, bo] = [await server.user("al"), await server.user("bo")];
+  await bo.send("cat", "hello");
+  const received = collect(bo, "message");
+  const page = await browsers.open(server, "cat", "#to/al");
+  const jpeg = await page.screenshot({ type: "jpeg", clip: { x: 0, y: 0, width: 99, height: 99 } });
+  const comment = Buffer.from("\xff\xfe\x00\x0aGPS 52.5", "latin1");
+  const photo = new File([Buffer.concat([jpeg.subarray(0, 2), comment, jpeg.subarray(2)])], "a.jpg");
+  const thumbnailUrl = `${server.url}/v1/media/${"1".repeat(64)}`;
+  await al.send("cat", { ...(await upload(al, photo)), thumbnailUrl, caption: "photo" });
+  await act(page, "photo", "Forward");
+  await button(page, "Send to bo").click();
+  const { content } = await until("it has arrived", () => received.find((it) => it.text === "photo"));
+  assert.ok(content.type === "media" && !content.thumbnailUrl, "thumbnail");
+  assert.ok(!(await (await download(bo, content)).text()).includes("GPS"), "metadata");
+});
+
+test("a cancelled forward is no error", options, async () => {
+  const [dan, eli] = [await server.user("dan"), await server.user("eli")];
+  await eli.send("fox", "hello");
+  await sendFiles(dan, "fox", [new File(["x"], "x.txt")], { caption: "never" });
+  const page = await browsers.open(server, "fox", "#to/dan");
+  await page.route(/\/v1\/media\/[0-9a-f]{64}/, () => undefined);
+  await act(page, "never", "Forward");
+  await button(page, "Send to eli").click();
+  await button(page.getByRole("dialog"), "Close").click();
+  await page.getByRole("link", { name: /^eli/ }).click();
+  await button(page, "Cancel upload").click();
+  await say(page, "next");
+  await message(page, "next").waitFor();
+  assert.deepEqual(await page.getByRole("alert").allInnerTexts(), []);
 });

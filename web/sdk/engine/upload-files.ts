@@ -4,7 +4,8 @@ import { clone } from "@bufbuild/protobuf";
 import { ErrorCode, refuse, type ChatError } from "../errors.js";
 import type { Transport } from "../files/address.js";
 import { joinUrl, splitUrl } from "../files/attachment-url.js";
-import { openFile, sealFile } from "../files/sealing.js";
+import { preparePicture } from "../files/picture.js";
+import { checkSize, openFile, sealFile, TAG_BYTES } from "../files/sealing.js";
 import { downloadFromAnyServer, uploadWithRetries } from "../files/transfer.js";
 import { SendSchema, type Send } from "../gen/chat_pb.js";
 import { deleteLocal, filesOf, getLocal, parseLocal, putLocal } from "../storage/local-files.js";
@@ -38,12 +39,15 @@ export async function uploadFiles(
     reportedAt = Date.now();
     options.onProgress(Math.min((done + sent) / total, 1));
   };
-  const copy = async (url: string, type: string): Promise<Blob> => {
+  const copy = async (url: string, type: string, size: number): Promise<Blob> => {
     const source = splitUrl(
       parseLocal(url)?.source ?? refuse(ErrorCode.NOT_FOUND, "this device no longer has the file: choose it again"),
     );
-    const stored = await downloadFromAnyServer(server, source, signal);
-    const plain = source.secrets ? await openFile(stored, source.secrets, type) : stored.slice(0, stored.size, type);
+    if (source.secrets ?? isEncrypted) checkSize(size);
+    const sizeBytes = size && size + (source.secrets ? TAG_BYTES : 0);
+    const stored = await downloadFromAnyServer(server, { url: source.url, sizeBytes }, signal);
+    const opened = source.secrets ? await openFile(stored, source.secrets, type) : stored.slice(0, stored.size, type);
+    const plain = (await preparePicture(opened)).blob;
     await putLocal(storage, plain, url);
     // The message may have been cancelled meanwhile.
     if (signal.aborted) await deleteLocal(storage, [url]);
@@ -53,17 +57,16 @@ export async function uploadFiles(
     for (const field of ["url", "thumbnailUrl"] as const) {
       const local = parseLocal(file[field]);
       if (!local) continue;
-      // A browser recognizes the format of a thumbnail by itself.
-      const type = field === "url" ? file.mimeType : "image/jpeg";
+      const [type, size] = field === "url" ? [file.mimeType, Number(file.sizeBytes)] : ["", 0];
       const plain =
         (await getLocal(storage, file[field])) ??
-        (await copy(file[field], type).catch((error: ChatError) => {
+        (await copy(file[field], type, size).catch((error: ChatError) => {
           // The copy of a picture does without a thumbnail that is gone.
           if (field === "url" || !local.source || error.retryable || signal.aborted) throw error;
           file.thumbnailUrl = "";
         }));
       if (!plain) continue;
-      if (field === "url") file.sizeBytes = BigInt(plain.size);
+      if (field === "url") Object.assign(file, { sizeBytes: BigInt(plain.size), mimeType: plain.type || type });
       const { blob = plain, secrets = undefined } = isEncrypted ? await sealFile(plain, local.secret) : {};
       const name = isEncrypted ? "" : field === "url" ? file.name : "thumbnail";
       const transfer = { id: local.id, name, patienceMs: PATIENCE_MS, signal, ...(field === "url" && { onProgress }) };

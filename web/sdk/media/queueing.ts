@@ -4,7 +4,7 @@ import type { ChatClient } from "../client.js";
 import { ErrorCode, refuse, wasNotQueued } from "../errors.js";
 import { deleteLocal, getLocal, parseLocal, putLocal } from "../storage/local-files.js";
 import type { DraftOptions, MediaContent, Sent, Target } from "../types.js";
-import { preparePicture } from "./picture.js";
+import { preparePicture } from "../files/picture.js";
 import { acceptableName } from "../files/transfer.js";
 
 /** A file, or a recording with its length. */

@@ -222,11 +222,16 @@ impl Db<'_> {
             }
         }
         self.announce(row, &new);
-        if !self.doubt_decrypted(row, &mut new)? {
+        let predates_restore = new.id() <= row.restored_to;
+        if !(predates_restore && self.repeat_operation(row, &new)?) {
             self.settle(row, &mut new)?;
         }
         let old = self.stored(row, new.operation().map_or(new.id(), |it| it.target))?;
         match (old, new.operation()) {
+            (None, None) if predates_restore => {
+                self.put(row, None, &new)?;
+                self.doubt_decrypted(row, new)
+            }
             (None, None) => self.put(row, None, &new),
             (Some(old), Some(_)) => {
                 let mut changed = old.clone();

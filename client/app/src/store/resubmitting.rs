@@ -118,22 +118,28 @@ impl Db<'_> {
         self.add_unverified(row, &own)
     }
 
-    /// Takes an event that came before a restore and is decrypted after it, so the cluster may have lost it. Returns
-    /// whether its item stays in the outbox.
-    pub(super) fn doubt_decrypted(&self, row: &Row, event: &mut Stored) -> Result<bool> {
-        if event.id() > row.restored_to {
-            return Ok(false);
+    /// Takes a message that came before a restore and was decrypted after it, so the cluster may have lost it.
+    pub(super) fn doubt_decrypted(&self, row: &Row, message: Stored) -> Result<()> {
+        if message.outbox_number == 0 {
+            return self.keep_former_id(row, &message);
         }
-        let own = event
-            .client_id()
-            .filter(|_| event.entry.event.sender == self.me);
-        let item = own.map_or(Ok(None), |it| self.item_with_id(row, it))?;
-        let Some(mut item) = item.filter(|it| it.predates_restore && !it.is_sent) else {
+        self.doubt(
+            row,
+            message,
+            self.setting(RESUBMIT_FROM)?.unwrap_or(i64::MAX),
+        )
+    }
+
+    /// Takes an operation of that kind. Returns whether it is the user's own, and stays in the outbox to be sent again.
+    pub(super) fn repeat_operation(&self, row: &Row, event: &Stored) -> Result<bool> {
+        let is_own = event.entry.event.sender == self.me && event.operation().is_some();
+        let id = event.client_id().filter(|_| is_own);
+        let item = id.map_or(Ok(None), |it| self.item_with_id(row, it))?;
+        let Some(mut item) = item.filter(|it| it.predates_restore) else {
             return Ok(false);
         };
-        self.keep_former_id(row, event)?;
-        event.outbox_number = item.number();
-        (item.is_resubmission, item.former_id) = (true, event.id());
+        (item.is_sent, item.is_resubmission, item.former_id) = (false, true, event.id());
+        item.stored.entry.event.msg_id = 0;
         self.save_item(&item).map(|()| true)
     }
 
@@ -282,7 +288,7 @@ mod tests {
             own(id + 1, &edit),
             own(
                 id + 2,
-                r#""message": {"clientMsgId": "Aw==", "content": {"text": "unanswered"}}"#,
+                r#""message": {"clientMsgId": "AwMDAwMDAwMDAwMDAwMDAw==", "content": {"text": "unanswered"}}"#,
             ),
         ];
         store.write(|db| {
@@ -305,7 +311,8 @@ mod tests {
                     .iter()
                     .map(|it| (it.entry.clone(), Default::default()))
                     .collect(),
-                ..Default::default()
+                accepted: vec![(chat_wire::ids::ClientId([3; 16]), id + 2)],
+                state: Vec::new(),
             })?;
             db.store_verified(7, 0)?;
             let queued = db.queued(7, 10)?;
@@ -313,9 +320,6 @@ mod tests {
                 Vec::from_iter(queued.iter().map(|it| it.stored.content())),
                 events.each_ref().map(Stored::content)
             );
-            // The message that is sent again replaces its copy.
-            db.store_answer(queued[2].number(), Ok(id + 9))?;
-            assert!(db.stored(&db.row(7)?, id + 2)?.is_none());
             Ok(())
         })
     }

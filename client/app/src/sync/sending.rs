@@ -55,6 +55,9 @@ pub(super) async fn run(shared: &Shared) -> Result<Infallible> {
 
 async fn send_next(shared: &Shared, conversation: u64) -> Result<()> {
     let link = shared.online().await;
+    // The events from before a restore decide what is verified, and what is sent again.
+    let restored_to = shared.store.read(|db| db.row(conversation))?.restored_to;
+    shared.decrypted(conversation, restored_to).await?;
     let (unverified, mut items) = shared.store.read(|db| {
         Ok((
             db.unverified_ids(conversation)?,
@@ -72,8 +75,6 @@ async fn send_next(shared: &Shared, conversation: u64) -> Result<()> {
             return send_operation(shared, &link, &first).await;
         }
         let row = link.known_row(conversation).await?;
-        // An event from before a restore must not be taken for the answer to this attempt.
-        shared.decrypted(conversation, row.restored_to).await?;
         let check_support = |it: &Item| {
             if row.is_encrypted || it.stored.extras.is_empty() {
                 Ok(())

@@ -56,7 +56,12 @@ export function Forward(props: { message: Message; isEncrypted: boolean; onClose
     show("waiting");
     forward(model, props.message, to.id).then(
       () => show("sent"),
-      (error: Error) => (isOpen.current ? (show(), work.run(() => Promise.reject(error))) : model.report(error)),
+      (error: ChatError) => {
+        show();
+        if (error.code === ErrorCode.CANCELLED) return;
+        if (isOpen.current) work.run(() => Promise.reject(error));
+        else model.report(error);
+      },
     );
   };
   return (
