@@ -223,7 +223,7 @@ impl Db<'_> {
         }
         self.announce(row, &new);
         let predates_restore = new.id() <= row.restored_to;
-        if !(predates_restore && self.repeat_operation(row, &new)?) {
+        if !(predates_restore && self.keeps_item(row, &mut new)?) {
             self.settle(row, &mut new)?;
         }
         let old = self.stored(row, new.operation().map_or(new.id(), |it| it.target))?;

@@ -130,17 +130,38 @@ impl Db<'_> {
         )
     }
 
-    /// Takes an operation of that kind. Returns whether it is the user's own, and stays in the outbox to be sent again.
-    pub(super) fn repeat_operation(&self, row: &Row, event: &Stored) -> Result<bool> {
-        let is_own = event.entry.event.sender == self.me && event.operation().is_some();
-        let id = event.client_id().filter(|_| is_own);
+    /// Returns whether an event of that kind leaves its item in the outbox. An operation is sent again, and an item
+    /// that the restored cluster has accepted waits for its new event.
+    pub(super) fn keeps_item(&self, row: &Row, event: &mut Stored) -> Result<bool> {
+        let sql = "SELECT body FROM unverified WHERE conversation = ? AND id = ?";
+        if let Some(own) = self.bodies::<Stored>(sql, [row.key(), event.id()])?.pop() {
+            event.outbox_number = own.outbox_number;
+        }
+        let id = event
+            .client_id()
+            .filter(|_| event.entry.event.sender == self.me);
         let item = id.map_or(Ok(None), |it| self.item_with_id(row, it))?;
         let Some(mut item) = item.filter(|it| it.predates_restore) else {
             return Ok(false);
         };
+        let is_accepted_again = item.is_sent && item.stored.id() > row.restored_to;
+        if is_accepted_again || event.operation().is_none() {
+            return Ok(is_accepted_again);
+        }
         (item.is_sent, item.is_resubmission, item.former_id) = (false, true, event.id());
         item.stored.entry.event.msg_id = 0;
         self.save_item(&item).map(|()| true)
+    }
+
+    /// Removes an accepted item whose event has not come. The answer to an encrypted one may be from before a restore.
+    pub(crate) fn expire_item(&self, item: Item) -> Result<()> {
+        self.change(item.conversation(), |row| {
+            self.delete_item(&item)?;
+            if row.is_encrypted && item.predates_restore && item.stored.message().is_some() {
+                self.doubt_decrypted(row, item.stored)?;
+            }
+            Ok(())
+        })
     }
 
     fn add_unverified(&self, row: &Row, event: &Stored) -> Result<()> {
@@ -256,6 +277,7 @@ impl Db<'_> {
 #[cfg(test)]
 mod tests {
     use chat_client::DetailedEvent;
+    use chat_wire::ids::ClientId;
 
     use super::*;
     use crate::{ChatOptions, store::directory::Directory};
@@ -287,6 +309,10 @@ mod tests {
             ),
             own(id + 1, &edit),
             own(
+                id + 3,
+                r#""message": {"clientMsgId": "BAQEBAQEBAQEBAQEBAQEBA==", "content": {"text": "repeated"}}"#,
+            ),
+            own(
                 id + 2,
                 r#""message": {"clientMsgId": "AwMDAwMDAwMDAwMDAwMDAw==", "content": {"text": "unanswered"}}"#,
             ),
@@ -295,7 +321,7 @@ mod tests {
             db.change(7, |row| {
                 db.set_encrypted(row)?;
                 events.iter().try_for_each(|it| {
-                    let is_sent = it.id() != id + 2;
+                    let is_sent = it.id() < id + 2;
                     db.enqueue(Item {
                         stored: it.clone(),
                         is_sent,
@@ -311,14 +337,14 @@ mod tests {
                     .iter()
                     .map(|it| (it.entry.clone(), Default::default()))
                     .collect(),
-                accepted: vec![(chat_wire::ids::ClientId([3; 16]), id + 2)],
+                accepted: vec![(ClientId([3; 16]), id + 2), (ClientId([4; 16]), id + 9)],
                 state: Vec::new(),
             })?;
             db.store_verified(7, 0)?;
             let queued = db.queued(7, 10)?;
             assert_eq!(
                 Vec::from_iter(queued.iter().map(|it| it.stored.content())),
-                events.each_ref().map(Stored::content)
+                [0, 1, 3].map(|at| events[at].content())
             );
             Ok(())
         })

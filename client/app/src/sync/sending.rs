@@ -367,7 +367,7 @@ pub(super) async fn expire_accepted(shared: &Shared) -> Result<Infallible> {
                     let is_decrypting = db.is_decrypting(&db.row(item.conversation())?)?;
                     db.outbox_item(item.number())?
                         .filter(|it| it.is_sent && !is_decrypting)
-                        .map_or(Ok(()), |it| db.remove_item(&it))
+                        .map_or(Ok(()), |it| db.expire_item(it))
                 })?;
             }
         }
