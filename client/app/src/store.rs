@@ -4,6 +4,7 @@ pub(crate) mod account;
 mod answers;
 pub(crate) mod cache;
 mod chunks;
+mod ciphertexts;
 mod conversations;
 mod decrypted;
 pub(crate) mod details;

@@ -1,4 +1,4 @@
-//! The events of encrypted groups: the queue of ciphertexts, the MLS state, and the entries that come out of it.
+//! The events of encrypted groups: the MLS state, and the entries that come out of it.
 
 use chat_client::Extras;
 use chat_e2ee::{
@@ -21,32 +21,6 @@ use crate::{error::Result, runtime::now_ms};
 const MAX_OPERATIONS: usize = 500;
 
 impl Db<'_> {
-    pub(super) fn queue_ciphertext(&self, row: &Row, event: &Stored) -> Result<()> {
-        self.execute(
-            "INSERT INTO ciphertexts (conversation, body) VALUES (?, ?)",
-            (row.key(), with_checksum(event)),
-        )
-    }
-
-    pub(crate) fn undecrypted_conversations(&self) -> Result<Vec<u64>> {
-        self.ids("SELECT DISTINCT conversation FROM ciphertexts")
-    }
-
-    pub(crate) fn is_decrypting(&self, row: &Row) -> Result<bool> {
-        Ok(self
-            .number(
-                "SELECT number FROM ciphertexts WHERE conversation = ? LIMIT 1",
-                [row.key()],
-            )?
-            .is_some())
-    }
-
-    pub(crate) fn ciphertexts(&self, conversation: u64, limit: u32) -> Result<Vec<(i64, Stored)>> {
-        let sql =
-            "SELECT number, body FROM ciphertexts WHERE conversation = ? ORDER BY number LIMIT ?";
-        self.numbered(sql, (conversation.cast_signed(), limit))
-    }
-
     /// Removes processed events from the queue. The deletions among them now find their targets.
     pub(crate) fn finish_ciphertexts(&self, row: &mut Row, batch: &[(i64, Stored)]) -> Result<()> {
         batch.iter().try_for_each(|(number, event)| {
