@@ -40,6 +40,8 @@ pub(crate) struct Failure {
     pub(crate) is_limited: bool,
     /// The API key lacks a scope.
     pub(crate) is_forbidden: bool,
+    /// The server API has answered with 404.
+    pub(crate) is_missing: bool,
     message: String,
     hint: Option<String>,
 }
@@ -51,6 +53,7 @@ impl Failure {
             is_transient: code == UNREACHABLE,
             is_limited: false,
             is_forbidden: false,
+            is_missing: false,
             message: message.into(),
             hint: None,
         }

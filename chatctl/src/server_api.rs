@@ -174,6 +174,7 @@ impl Api {
                 failure.is_transient = matches!(status, 429 | 502..=504);
                 failure.is_limited = value["error"]["code"] == "RATE_LIMITED";
                 failure.is_forbidden = status == 403;
+                failure.is_missing = status == 404;
                 Err(failure)
             }
         }

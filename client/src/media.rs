@@ -33,6 +33,7 @@ pub struct Upload {
     pub(crate) on_progress: OnProgress,
     /// It is set by `chat-app`.
     pub(crate) expects_slow_link: bool,
+    pub(crate) conversation: u64,
 }
 
 impl fmt::Debug for Upload {
@@ -63,6 +64,7 @@ impl Upload {
             patience: Duration::from_secs(30),
             on_progress: Arc::new(|_, _| ()),
             expects_slow_link: false,
+            conversation: 0,
         }
     }
 

@@ -113,7 +113,11 @@ impl Socket {
 
     /// Puts a frame behind those that are written next; its mask is zero.
     pub fn queue(&mut self, frame: &Frame) {
-        let bytes = encode(self.encoding, frame);
+        self.queue_payload(&encode(self.encoding, frame));
+    }
+
+    /// The same for a frame that is encoded already.
+    pub fn queue_payload(&mut self, bytes: &[u8]) {
         let text = self.encoding == Encoding::Json;
         self.output.push(if text { 0x81 } else { 0x82 });
         // A length must come in its shortest form.
@@ -128,7 +132,7 @@ impl Socket {
             self.output.extend_from_slice(&len.to_be_bytes());
         }
         self.output.extend_from_slice(&[0; 4]);
-        self.output.extend_from_slice(&bytes);
+        self.output.extend_from_slice(bytes);
     }
 
     /// Writes what is queued.
@@ -162,11 +166,14 @@ impl Socket {
     /// The next frame; waits for it.
     #[expect(clippy::should_implement_trait, reason = "it never ends")]
     pub fn next(&mut self) -> Frame {
+        decode(self.encoding, &self.next_payload(), usize::MAX).expect("a frame")
+    }
+
+    /// The same without decoding it.
+    pub fn next_payload(&mut self) -> Bytes {
         loop {
             match self.message() {
-                Some(payload) => {
-                    return decode(self.encoding, &payload, usize::MAX).expect("a frame");
-                }
+                Some(payload) => return payload,
                 None => self.fill(),
             }
         }

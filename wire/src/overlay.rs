@@ -63,7 +63,11 @@ pub fn apply(target: &mut Event, event: &Event, reader: u64) -> bool {
 }
 
 fn react(reactions: &mut Vec<frame::Reaction>, reacted: &frame::Reacted, is_own: bool) {
+    let is_withdrawn = |it: &frame::Reaction| {
+        reacted.removed && chat_proto::overlay::withdrawn_reaction(&it.emoji) == reacted.emoji
+    };
     let at = reactions.iter().position(|it| it.emoji == reacted.emoji);
+    let at = at.or_else(|| reactions.iter().position(is_withdrawn));
     let at = at.unwrap_or_else(|| {
         let emoji = reacted.emoji.clone();
         reactions.push(frame::Reaction {

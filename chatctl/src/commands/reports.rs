@@ -30,6 +30,11 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             let mut reports = api.all("").await?;
             if global.output == Format::Table {
                 for report in &mut reports {
+                    // `chatctl message delete` takes the conversation as the author sees it.
+                    if report["in_group"] == false {
+                        let reporter = server_api::text(&report["reporter"]["id"]);
+                        report["conversation"] = format!("user:{reporter}").into();
+                    }
                     for user in ["reporter", "author"] {
                         report[user] = report[user]["name"].as_str().unwrap_or("(erased)").into();
                     }

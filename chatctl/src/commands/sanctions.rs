@@ -74,6 +74,17 @@ pub(super) async fn in_app(
     let path = format!("/users/{}/sanctions/{}", encode(name), word(kind));
     let body = terms.map(|it| json!({"reason": it.reason, "duration_seconds": it.duration}));
     let holds = body.is_some();
+    // The sanction creates the user. A key that may not read users learns nothing.
+    let found = api
+        .call("GET", &format!("/users/{}", encode(name)), None)
+        .await;
+    if holds && found.is_err_and(|it| it.is_missing) {
+        output::remark(&format!(
+            "nobody has the name {} yet, and names are case-sensitive: the {} applies to whoever signs in with it",
+            output::clean(name),
+            word(kind)
+        ));
+    }
     api.call(if holds { "PUT" } else { "DELETE" }, &path, body)
         .await?;
     changed(global, name, kind, holds);

@@ -69,6 +69,7 @@ pub(crate) struct Media {
     file_bytes: u64,
     quota_bytes: u64,
     upload_timeout_ms: u64,
+    expires_with_messages: bool,
     url_lifetime_s: u64,
     requests: Arc<Semaphore>,
     transfers: Arc<Semaphore>,
@@ -102,6 +103,7 @@ impl Media {
             file_bytes: own.file_bytes,
             quota_bytes: own.quota_bytes,
             upload_timeout_ms: own.upload_timeout_s * 1_000,
+            expires_with_messages: own.expire_with_messages,
             url_lifetime_s: own.url_lifetime_s,
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
             transfers: Arc::new(Semaphore::new(max_transfers(memory_budget_bytes(
@@ -210,9 +212,9 @@ impl Media {
     }
 
     async fn file_in(&self, state: MediaState, address: Address) -> Result<MediaFile, Refusal> {
-        let file = self.rows(address.user, address.id).await?.files.pop();
+        let mut files = self.rows(address.user, address.id).await?.files.into_iter();
         let is_it = |file: &MediaFile| file.address() == address && file.state() == state;
-        file.filter(is_it).ok_or_else(not_found)
+        files.find(is_it).ok_or_else(not_found)
     }
 
     fn shown(&self, file: &MediaFile) -> frame::MediaFile {

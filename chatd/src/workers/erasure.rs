@@ -100,7 +100,7 @@ impl Cluster for Eraser {
             &map,
             self.caller.shards.peers().level(),
         );
-        let request = |origin| actor.group_op(frame.clone(), origin, salt);
+        let request = |origin| actor.erasure_op(frame.clone(), origin, salt);
         self.caller.frame(request).await.map(drop)
     }
 

@@ -151,7 +151,9 @@ impl Device {
     /// [`Error::Invalid`] for a file over [`ATTACHMENT_BYTES`], or [`Error::Media`].
     pub async fn upload(&self, file: &[u8], about: MediaReference) -> Result<Plaintext, Error> {
         let (sealed, secrets) = seal(file)?;
+        // The group is not known yet, so the file ends only when its message expires.
         let upload = Upload::bytes(sealed, "application/octet-stream");
+        let upload = internal::for_conversation(upload, self.client().user().0);
         let mut plaintext = Plaintext::new(Content::Media(MediaReference {
             url: self.client().upload(upload).await?.url,
             size_bytes: file.len() as u64,

@@ -60,6 +60,15 @@ pub fn with_proxy(options: Options, address: &str) -> Result<Options, String> {
     })
 }
 
+/// Makes the server delete a file with the encrypted messages of a conversation, or with 0 keep it.
+#[must_use]
+pub fn for_conversation(upload: Upload, conversation: u64) -> Upload {
+    Upload {
+        conversation,
+        ..upload
+    }
+}
+
 /// Makes an upload continue within a part, report its progress within a part, and leave room for messages and other uploads.
 #[must_use]
 pub fn for_slow_links(upload: Upload) -> Upload {

@@ -69,6 +69,7 @@ impl Client {
                 mime_type: upload.mime_type.clone(),
                 name: upload.name.clone(),
                 resumable: upload.expects_slow_link,
+                conversation: upload.conversation,
             },
             stored_bytes: 0,
             has_succeeded: false,

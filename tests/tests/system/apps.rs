@@ -4,6 +4,7 @@
 #![expect(clippy::too_many_lines, reason = "a scenario reads best in one piece")]
 
 mod accounts;
+mod across_features;
 mod api_access;
 mod backend;
 mod backup;
@@ -13,6 +14,7 @@ mod disk_search;
 mod encryption;
 mod erasure;
 mod import;
+mod json_client;
 mod lifecycle;
 mod load;
 mod manual;

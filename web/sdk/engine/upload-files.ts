@@ -9,7 +9,7 @@ import { checkSize, openFile, sealFile, TAG_BYTES } from "../files/sealing.js";
 import { downloadFromAnyServer, uploadWithRetries } from "../files/transfer.js";
 import { SendSchema, type Send } from "../gen/chat_pb.js";
 import { deleteLocal, filesOf, getLocal, parseLocal, putLocal } from "../storage/local-files.js";
-import type { Queued } from "../storage/records.js";
+import { targetOf, type Queued } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 
 const PROGRESS_INTERVAL_MS = 200;
@@ -32,6 +32,8 @@ export async function uploadFiles(
 ): Promise<Queued> {
   const { isEncrypted, signal } = options;
   const ready: Queued = { ...item, body: { case: "send", value: clone(SendSchema, item.body.value as Send) } };
+  // The server sees the files of a plain message by itself.
+  const conversation = isEncrypted ? (targetOf(item) as bigint) : undefined;
   const total = filesOf(item).reduce((sum, it) => sum + Number(it.sizeBytes), 1);
   let [done, reportedAt] = [0, 0];
   const onProgress = (sent: number): void => {
@@ -70,7 +72,7 @@ export async function uploadFiles(
       const { blob = plain, secrets = undefined } = isEncrypted ? await sealFile(plain, local.secret) : {};
       const name = isEncrypted ? "" : field === "url" ? file.name : "thumbnail";
       const transfer = { id: local.id, name, patienceMs: PATIENCE_MS, signal, ...(field === "url" && { onProgress }) };
-      const { url } = await uploadWithRetries(server, blob, transfer, signal);
+      const { url } = await uploadWithRetries(server, blob, { ...transfer, conversation }, signal);
       file[field] = secrets ? joinUrl(url, secrets) : url;
     }
     done += Number(file.sizeBytes);

@@ -40,7 +40,7 @@ interface Closable {
 export async function uploadWithRetries(
   client: Transport,
   blob: Blob,
-  options: UploadOptions,
+  options: UploadOptions & { readonly conversation?: bigint },
   signal: AbortSignal,
 ): Promise<MediaContent> {
   const { id = randomId(), durationMs, patienceMs = 30_000, onProgress } = options;
@@ -48,7 +48,7 @@ export async function uploadWithRetries(
   const pause = new Sleepers();
   signal.addEventListener("abort", () => pause.wake());
   const mimeType = blob.type || "application/octet-stream";
-  const create = { id, name, mimeType, sizeBytes: BigInt(blob.size) };
+  const create = { id, name, mimeType, sizeBytes: BigInt(blob.size), conversation: options.conversation };
   let leastMissing = Infinity;
   let since = Date.now();
   for (let failures = 0; ;) {

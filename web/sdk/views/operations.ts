@@ -36,7 +36,15 @@ export function preview(
   return changed && unsent.some(isOwn) ? { ...changed, waiting: true } : changed;
 }
 
+/** The event with which the backend has removed a text has only its 32-bit FNV-1a hash. */
+function withdrawnName(emoji: string): string {
+  const step = (hash: number, byte: number): number => Math.imul(hash ^ byte, 0x01000193) >>> 0;
+  return `removed:${new TextEncoder().encode(emoji).reduce(step, 0x811c9dc5)}`;
+}
+
 function react(reactions: readonly Reaction[], { emoji, removed, mine }: ReactionEvent): Reaction[] {
+  if (removed && !reactions.some((it) => it.emoji === emoji))
+    emoji = reactions.find((it) => withdrawnName(it.emoji) === emoji)?.emoji ?? emoji;
   const isKnown = reactions.some((reaction) => reaction.emoji === emoji);
   return (isKnown ? reactions : [...reactions, { emoji, count: 0, mine: false }])
     .map((it) =>

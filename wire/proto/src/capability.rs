@@ -95,6 +95,8 @@ capability_types! {
     DirectGroups = "direct_groups",
     /// A member's device that waits for the keys of a group may replace them.
     SelfJoin = "self_join",
+    /// Signals of the backend, and with them streamed messages.
+    Signals = "signals",
     /// Asks for a read-only session. WELCOME never lists it, because a client may announce all that WELCOME lists.
     ReadOnly = "read_only",
 }

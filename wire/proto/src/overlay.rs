@@ -1,9 +1,22 @@
-//! The form in which a deleted message is shown.
+//! The forms in which a deleted message and a removed reaction are shown.
 
 use crate::frame::{self, content};
 
 /// The text that stands for a deleted message, for clients that do not know `deleted`.
 const PLACEHOLDER: &str = "This message was deleted.";
+
+/// The 32-bit FNV-1a hash of a reaction.
+#[must_use]
+pub fn reaction_digest(emoji: &str) -> u32 {
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    emoji.bytes().fold(0x811c_9dc5, step)
+}
+
+/// What stands for the text of a reaction in the event with which the backend has removed it.
+#[must_use]
+pub fn withdrawn_reaction(emoji: &str) -> String {
+    format!("removed:{}", reaction_digest(emoji))
+}
 
 /// What remains of a message after its deletion. A reply stays in its thread.
 #[must_use]

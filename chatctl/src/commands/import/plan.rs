@@ -168,7 +168,7 @@ pub(super) struct Plan<'a> {
     /// The users who have written, received, pinned or reacted to a message.
     pub(super) names: BTreeSet<Name>,
     id_prefix: String,
-    now: Time,
+    pub(super) now: Time,
     errors: usize,
     parts: u64,
 }

@@ -390,7 +390,7 @@ fn message(
     entry: &Value,
     plan: &mut Plan<'_>,
 ) -> Result<Option<Message>, &'static str> {
-    let (terms, counts) = (plan.terms, &mut plan.counts);
+    let (terms, now, counts) = (plan.terms, plan.now, &mut plan.counts);
     let subtype = text(entry, &["/subtype"]).unwrap_or_default();
     let is_message = MESSAGE_SUBTYPES.contains(&subtype);
     // A notice, a huddle or a deleted message can be part of a thread.
@@ -400,7 +400,7 @@ fn message(
         return Ok(None);
     }
     let time = |field: &str| serde_json::from_value::<Time>(entry[field].clone()).ok();
-    let sent = time("ts").filter(|it| *it >= EARLIEST);
+    let sent = time("ts").filter(|it| (EARLIEST..=now).contains(it));
     let sent = sent.ok_or("messages without a valid time")?;
     // A bot chooses its name freely, and must not get that of a user.
     let bot = || {

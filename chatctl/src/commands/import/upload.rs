@@ -463,7 +463,16 @@ impl Upload<'_> {
                         let is_erased = result["duplicate"] == true
                             && (self.is_erased(&item.1["from"])
                                 || self.is_erased(&item.1["to"]["user"]));
-                        self.count_losses(&item.1, !result.is_null() && !is_erased);
+                        let lost = &error["lost"];
+                        self.count_losses(
+                            &item.1,
+                            !result.is_null() && !is_erased || !lost.is_null(),
+                        );
+                        let reactions = lost["reactions"]
+                            .as_u64()
+                            .and_then(|it| usize::try_from(it).ok());
+                        self.done.lost_reactions += reactions.unwrap_or(0);
+                        self.done.lost_pins += usize::from(lost["pin"] == true);
                         match (result.is_null(), is_users) {
                             (true, true) if error["code"] == "NOT_FOUND" => {
                                 self.done.erased_users += 1

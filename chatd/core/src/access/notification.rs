@@ -9,7 +9,7 @@
 
 use chat_proto::{
     frame::{self, content, push_subscribe::To},
-    ids::{ConversationId, DeviceId, GroupId, UserId},
+    ids::{ConversationId, DeviceId, GroupId, MsgId, UserId},
 };
 
 use super::queued::Item;
@@ -21,7 +21,11 @@ use crate::schema::rows::keys::{self, Device, Profile, Values as _};
 use crate::schema::rows::marks::{self, Mark};
 use crate::schema::rows::queue::{PUSH_QUEUE, PushTarget, QueuedEvent, subscriptions};
 use crate::schema::rows::settings::current;
-use crate::schema::rows::{channel, erasure};
+use crate::schema::rows::{
+    channel, erasure,
+    log::{Log, Target},
+    thread_mark,
+};
 use crate::schema::settings::subscription::EventKind;
 
 /// The most bytes of a text that a notification carries.
@@ -119,6 +123,14 @@ fn shown(store: &impl ReadRows, event: &QueuedEvent) -> Result<Option<String>, U
     {
         return Ok(None);
     }
+    let has_seen_in = |thread| {
+        let root = Target::new(Log::Inbox(user.key()), conversation, MsgId(thread));
+        let mark = || store.load::<thread_mark::Mark>(&thread_mark::mark(&root, user));
+        Ok::<_, Unreadable>(thread != 0 && mark()?.is_some_and(|it| event.msg_id <= it.seen))
+    };
+    if has_seen_in(event.thread)? {
+        return Ok(None);
+    }
     if event.inbox_seq == 0 {
         // A mention has no preview, because only the channel's home knows whether the text is current.
         let membership = channel::membership_key(user, GroupId(event.group));
@@ -132,7 +144,10 @@ fn shown(store: &impl ReadRows, event: &QueuedEvent) -> Result<Option<String>, U
     let frame = visible(store, &reader, Stored::new(&key, &row)?)?.to_frame()?;
     Ok(match frame.what {
         Some(frame::event::What::Message(message))
-            if !(message.silent || frame.deleted || frame.hidden)
+            if !(message.silent
+                || frame.deleted
+                || frame.hidden
+                || has_seen_in(message.thread)?)
                 && (!is_muted || message.mentions.contains(&user.0)) =>
         {
             Some(preview(message.content))

@@ -35,7 +35,7 @@ pub(super) fn apply(
     }
 }
 
-/// The event without its content, if it is an edit that no longer counts or a reaction to a deleted message.
+/// The event without its content, if it is an edit that no longer counts or a reaction that is gone.
 fn outdated_operation(
     rows: &impl ReadRows,
     log: Log,
@@ -63,7 +63,15 @@ fn outdated_operation(
         {
             operation.kind = None;
         }
-        _ => return Ok(None),
+        _ => match super::reactions::without_withdrawn(
+            rows,
+            &target,
+            event.header.sender,
+            &operation,
+        )? {
+            Some(masked) => operation = masked,
+            None => return Ok(None),
+        },
     }
     Ok(Some(frame::Event {
         what: Some(What::Operation(operation)),

@@ -1,13 +1,18 @@
 //! Removes erased users, and texts that were deleted, replaced or have expired, from queued events. Reads
 //! and rewrites share it.
 
+use super::reactions::without_withdrawn;
+use super::visible::{Reader, Stored, visible};
+use crate::schema::rows::family;
 use bytes::Bytes;
+use chat_proto::frame;
 use chat_proto::{
     body::{self, Body},
     event::Header,
     frame::push_subscribe::To,
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
+use prost::Message as _;
 
 use super::masks::{Masks, redacted, without_edit, without_reaction};
 use super::reactions::are_deleted;
@@ -61,6 +66,9 @@ impl Item {
     ) -> Result<Self, Unreadable> {
         let (mut event, mut body) = (keys::decode(key, &row)?, row.body.unwrap_or_default());
         mask(&super::masks::of(rows), &mut event, &mut body)?;
+        if body.is_empty() && event.kind() == EventKind::MessageCreated {
+            body = read_edited(rows, &event)?.unwrap_or_default();
+        }
         let (number, targets) = (key.number(8), Vec::new());
         Ok(Self {
             number,
@@ -109,6 +117,17 @@ pub(crate) fn mask(
         );
         loses_text =
             are_deleted(masks, &target)? || event.group == 0 && are_deleted(masks, &of_reactor)?;
+        let whole = opened
+            .as_ref()
+            .and_then(|it| frame::Operation::decode(it.content.clone()).ok());
+        let whole = whole.unwrap_or_default();
+        for target in [&target]
+            .into_iter()
+            .chain((event.group == 0).then_some(&of_reactor))
+        {
+            loses_text |=
+                without_withdrawn(masks.rows, target, UserId(event.sender), &whole)?.is_some();
+        }
     }
     if state.has_erasures {
         let sender = masks.erased(UserId(event.sender))?;
@@ -139,6 +158,46 @@ pub(crate) fn mask(
         sealed.clear();
     }
     Ok(())
+}
+
+/// The body of a new message as it is now, if an edit has replaced the queued one.
+fn read_edited(rows: &impl ReadRows, event: &QueuedEvent) -> Result<Option<Bytes>, Unreadable> {
+    let target = locate(event, event.msg_id);
+    let overlay: Overlay = rows.load(&target.key())?.unwrap_or_default();
+    // An edit that a block has dropped leaves the replaced text in the inbox.
+    if overlay.edit_id == 0 || overlay.dropped_edit_id != 0 || event.sender_name.is_empty() {
+        return Ok(None);
+    }
+    let (reader, key) = match target.log {
+        Log::Group(group) => (
+            Reader::Log {
+                group,
+                user: UserId(0),
+            },
+            group::log_key(group, event.group_seq),
+        ),
+        Log::Inbox(inbox) => {
+            let mut seq = None;
+            for family in [family::INCOMING, family::OWN] {
+                seq = seq.or(rows
+                    .header(&target.key_in(family))?
+                    .map(|it| keys::word(&it, 0)));
+            }
+            let Some(seq) = seq.filter(|_| !event.recipient_name.is_empty()) else {
+                return Ok(None);
+            };
+            (
+                Reader::owner(rows, UserId(event.recipient), u64::MAX)?,
+                keys::event(inbox, seq),
+            )
+        }
+    };
+    let Some(row) = rows.get(&key)? else {
+        return Ok(None);
+    };
+    let shown = visible(rows, &reader, Stored::new(&key, &row)?)?;
+    let is_edited = shown.to_frame()?.edited_ms != 0;
+    Ok(is_edited.then(|| shown.body.stored()))
 }
 
 /// The message of which a queued event has a text.

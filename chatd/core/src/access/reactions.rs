@@ -1,7 +1,9 @@
 //! Takes the reactions of erased users and of deleted messages out of an overlay's counts. Reads, commands and
 //! rewrites all do so from the same rows, so they agree whichever comes first.
 
+use chat_proto::frame::{self, operation::Kind};
 use chat_proto::ids::{MsgId, UserId};
+use chat_proto::overlay::{reaction_digest, withdrawn_reaction};
 
 use super::masks::Masks;
 use crate::base::level::Feature;
@@ -41,6 +43,34 @@ pub(crate) fn are_deleted(
     let is_deleted = overlay.is_some_and(|it| it.deleted)
         || masks.is_deleted(target.conversation, target.msg_id.0)?;
     Ok(is_deleted && has_feature(masks.rows, Feature::OwnCopies)?)
+}
+
+/// The operation without its text, if it adds or removes a reaction that the backend has removed. The removal keeps a
+/// digest, by which a client finds the reaction in its copy.
+pub(crate) fn without_withdrawn(
+    rows: &impl Values,
+    target: &Target,
+    actor: UserId,
+    operation: &frame::Operation,
+) -> Result<Option<frame::Operation>, Unreadable> {
+    let Some(Kind::Reacted(reacted)) = &operation.kind else {
+        return Ok(None);
+    };
+    // Each removal counts as a deletion.
+    if erasure::load_state(rows)?.deletions == 0 {
+        return Ok(None);
+    }
+    let own: Reactions = rows.load(&target.reactions_key(actor))?.unwrap_or_default();
+    let is_withdrawn = own.withdrawn.contains(&reaction_digest(&reacted.emoji));
+    Ok(is_withdrawn.then(|| frame::Operation {
+        kind: reacted.removed.then(|| {
+            Kind::Reacted(frame::Reacted {
+                emoji: withdrawn_reaction(&reacted.emoji),
+                removed: true,
+            })
+        }),
+        ..operation.clone()
+    }))
 }
 
 /// Corrects the counts, unless that was done since the last erasure. `range` reads rows of the shard.

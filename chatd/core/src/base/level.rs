@@ -173,6 +173,8 @@ pub enum Feature {
     Vouching,
     /// Webhooks.
     Webhooks,
+    /// Files end with their messages, removed reactions lose their text, and a backend may use any UUID as its key.
+    Backend,
 }
 
 impl Feature {
@@ -221,7 +223,8 @@ impl Feature {
             | Self::OwnCopies
             | Self::Previews
             | Self::PublicTexts => Level(5),
-            Self::Convergence
+            Self::Backend
+            | Self::Convergence
             | Self::DirectGroups
             | Self::Ownership
             | Self::Resumable
@@ -253,6 +256,7 @@ impl Feature {
             Capability::Resumable => Self::Resumable,
             Capability::Search => Self::Search,
             Capability::SelfJoin => Self::SelfJoin,
+            Capability::Signals => Self::Backend,
             Capability::Threads => Self::Threads,
             Capability::Voice => Self::Voice,
         })

@@ -13,7 +13,7 @@
 //! | 3 | feature level 3 | the commands and settings of that level may appear; a flush records its time; a group records its departures; message ids rise per conversation, and return to the clock after a jump; the time at which a device was seen can fall |
 //! | 4 | feature level 4 | edits and expiry need a purge round; a deletion reaches copies that outlive the original; nobody acts on a message that they never had; an erased name stays unused until it signs in; blocks apply to marks and encrypted groups; deleted account data, revoked devices and created groups are limited; push tokens have owners; queued events can be leased; members are reconciled after a data loss; flushes and merges write segments of format 2; deletions name their messages; last-seen times are stored; apps and groups have permissions; users can be banned, muted and reported; users and groups are listed; history can be imported; threads, pins and mentions have rows |
 //! | 5 | feature level 5 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
-//! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval; a member's waiting device may reset an encrypted group; a one-to-one conversation has a derived id |
+//! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval; a member's waiting device may reset an encrypted group; a one-to-one conversation has a derived id; files end with their messages; a reported file frees its id and its quota; a user has at most 20 reactions to a message; a thread's mark reaches the inbox; an edit names all who have hidden its message; a client id may lack a time |
 
 use super::level::Level;
 
@@ -82,6 +82,31 @@ impl Rules {
 
     /// A device joins an encrypted group without help, and a one-to-one conversation has a derived id.
     pub(crate) fn has_self_join_and_direct_groups(self) -> bool {
+        self >= Self::Six
+    }
+
+    /// A file ends with its messages, and one that only a report keeps takes neither its id nor its user's quota.
+    pub(crate) fn binds_files(self) -> bool {
+        self >= Self::Six
+    }
+
+    /// One user cannot use up the reactions of a message.
+    pub(crate) fn limits_own_reactions(self) -> bool {
+        self >= Self::Six
+    }
+
+    /// The inbox knows the marks of its user in the threads of groups, and the thread of a mention in a channel.
+    pub(crate) fn copies_thread_marks(self) -> bool {
+        self >= Self::Six
+    }
+
+    /// An edit names every member who reads its message from the home, and has hidden it.
+    pub(crate) fn names_all_hiders(self) -> bool {
+        self >= Self::Six
+    }
+
+    /// A client id with the time 0 is deduplicated until the run of its first answer expires.
+    pub(crate) fn takes_undated_ids(self) -> bool {
         self >= Self::Six
     }
 

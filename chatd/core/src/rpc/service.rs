@@ -114,6 +114,12 @@ impl Call {
                 step: Some(MediaStep::Withdraw(())),
                 ..
             }) => Feature::OwnCopies,
+            Self::Media(MediaChange {
+                step: Some(MediaStep::WithdrawUnused(_)),
+                ..
+            })
+            | Self::Peek(Query::Media(MediaQuery::UsedUntil(_)) | Query::ExpiredBefore)
+            | Self::Read(Query::Erasure(erasure::Query::Reacted { .. })) => Feature::Backend,
             Self::Read(Query::Reactions { .. }) => Feature::PublicTexts,
             Self::Read(Query::Erasure(erasure::Query::Imported { .. })) => Feature::ImportedAuthors,
             _ => Feature::ServerApi,
@@ -189,6 +195,8 @@ pub enum Query {
         /// The last user of the previous page, or 0.
         after: UserId,
     },
+    /// The time before which all messages of the shard have expired. The reply is [`Reply::Count`] of ms since 1970.
+    ExpiredBefore,
     /// The state of all queues.
     Queues,
     /// The events of a queue whose next attempt is due.

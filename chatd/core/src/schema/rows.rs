@@ -22,6 +22,7 @@ pub mod progress;
 pub mod queue;
 pub(crate) mod removed;
 pub mod settings;
+pub(crate) mod thread_mark;
 pub mod trimming;
 
 use crate::base::level::Feature;

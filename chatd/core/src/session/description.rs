@@ -61,6 +61,7 @@ pub(super) fn describe_frame(body: &Body) -> Description {
         | Body::Mark(_)
         | Body::Marks(_)
         | Body::Typing(_)
+        | Body::Signal(_)
         | Body::PresenceSubscribe(_)
         | Body::GroupCreate(_)
         | Body::GroupUpdate(_)

@@ -34,6 +34,14 @@ pub(crate) struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
+    /// Those of the mentioned users who block this one. Only their own inboxes and this session know that.
+    pub(crate) fn blockers_among(&self, mentions: &[u64]) -> Vec<u64> {
+        let restrictions = self.session.progress.restrictions();
+        let known = restrictions.filter(|_| self.session.has(Feature::Backend));
+        let is_blocker = |user: &u64| known.is_some_and(|it| it.is_blocker(*user));
+        mentions.iter().copied().filter(is_blocker).collect()
+    }
+
     pub(crate) fn identity(&self) -> &Identity {
         self.session
             .identity

@@ -54,7 +54,7 @@ impl Restrictions {
         }
     }
 
-    fn is_blocker(&self, user: u64) -> bool {
+    pub(super) fn is_blocker(&self, user: u64) -> bool {
         self.blockers.len() > BLOCKERS || self.blockers.binary_search(&UserId(user)).is_ok()
     }
 

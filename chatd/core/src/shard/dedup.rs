@@ -7,7 +7,7 @@
 //! Invariants:
 //! - The command that first answers an id writes exactly one row for it, together with its other writes.
 //! - A repeated command appends no event and no outbox entry, and never replaces that row.
-//! - No row is written for an id below its home's low-water mark, or from the future.
+//! - No row is written for an id below its home's low-water mark unless it has no time, or from the future.
 
 use chat_proto::{
     error::Code,
@@ -48,7 +48,8 @@ impl Attempt {
         let (ms, now_ms) = (id.unix_ms(), shard.context.ts_ms);
         let is_below_low_water_mark = ms < progress.ids_before_ms;
         let is_admitted = progress.ids_before_ms > now_ms && ms + ID_AHEAD_MS >= now_ms;
-        if ms < self.dedup_before_ms || is_below_low_water_mark && !is_admitted {
+        let is_too_old = ms < self.dedup_before_ms || is_below_low_water_mark && !is_admitted;
+        if is_too_old && !is_undated(shard, ms) {
             return Ok(Recalled::TooOld);
         }
         let row = shard.load::<Answered>(&keys::dedup(self.home, self.sender, id))?;
@@ -96,11 +97,11 @@ impl Attempt {
     ) -> Stepped<Answered> {
         let ms = self.id.unix_ms();
         debug_assert!(
-            ms >= self.dedup_before_ms,
+            ms >= self.dedup_before_ms || is_undated(shard, ms),
             "an id below the low-water mark was admitted"
         );
         debug_assert!(!ahead(shard, ms), "an id from the future was admitted");
-        let is_below_low_water_mark = ms < progress(shard)?.ids_before_ms;
+        let is_below_low_water_mark = ms < progress(shard)?.ids_before_ms || is_undated(shard, ms);
         let answered = Answered {
             seq,
             msg_id: msg_id.0,
@@ -177,6 +178,12 @@ enum Recalled {
     TooOld,
     Nothing,
     Answer(Answered),
+}
+
+/// Whether an id has no time, because the server API has derived it from a UUID of another version. Its row counts
+/// like that of an admitted id below the low-water mark.
+fn is_undated(shard: &View<'_>, ms: u64) -> bool {
+    ms == 0 && shard.context.rules.takes_undated_ids()
 }
 
 fn ahead(shard: &View<'_>, ms: u64) -> bool {

@@ -80,9 +80,11 @@ impl Fact {
     }
 }
 
-/// The users and the thread that a `Message` refers to. Decoding it skips the content.
+/// The users, the thread and the files that a `Message` refers to. Decoding it skips the texts.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct References {
+    #[prost(message, optional, tag = "1")]
+    content: Option<Files>,
     #[prost(fixed64, repeated, tag = "3")]
     pub(crate) mentions: Vec<u64>,
     #[prost(bool, tag = "4")]
@@ -91,7 +93,31 @@ pub(crate) struct References {
     pub(crate) thread: i64,
 }
 
+/// The same for a `Content`.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Files {
+    #[prost(message, optional, boxed, tag = "2")]
+    first: Option<Box<frame::MediaReference>>,
+    #[prost(message, optional, tag = "80")]
+    extras: Option<MoreFiles>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct MoreFiles {
+    #[prost(message, repeated, tag = "2")]
+    files: Vec<frame::MediaReference>,
+}
+
 impl References {
+    /// The URLs of the files and of their thumbnails.
+    pub(crate) fn file_urls(&self) -> impl Iterator<Item = &str> {
+        let files = self.content.iter().flat_map(|it| {
+            let more = it.extras.iter().flat_map(|it| &it.files);
+            it.first.as_deref().into_iter().chain(more)
+        });
+        files.flat_map(|it| [&it.url[..], &it.thumbnail_url])
+    }
+
     /// Reads the body of the command that has made a change. The log has these fields nowhere else.
     pub(crate) fn decode_body(change: Change, sealed: &Bytes) -> Option<Self> {
         let content = || Some(body::open(sealed).ok()?.content);
@@ -99,6 +125,9 @@ impl References {
             Change::Posted { .. } => Self::decode(&content()?[..]).ok(),
             Change::Edited { .. } => match frame::Operation::decode(content()?).ok()?.kind? {
                 frame::operation::Kind::Edited(it) => Some(Self {
+                    content: it
+                        .content
+                        .and_then(|it| Files::decode(&it.encode_to_vec()[..]).ok()),
                     mentions: it.mentions,
                     ..Self::default()
                 }),

@@ -88,6 +88,20 @@ impl Outboxes {
         self
     }
 
+    /// Adds all entries of a command that has no others.
+    pub(crate) fn push_all(
+        shard: &View<'_>,
+        entries: Vec<(ShardId, Effect)>,
+        changes: &mut Changes,
+    ) -> Stepped<()> {
+        let mut outboxes = Self::read(shard, entries.iter().map(|it| it.0))?;
+        for (to, effect) in entries {
+            outboxes.push(shard.context.shard, to, effect, None, changes)?;
+        }
+        outboxes.finish(changes);
+        Ok(())
+    }
+
     /// Lifts the byte limit for the remaining entries of the command.
     pub(crate) const fn lift_limit(&mut self) {
         self.limit_bytes = u64::MAX;

@@ -243,8 +243,19 @@ fn deleted(
             return Ok(None);
         };
         if let Some(new) = without_reaction(&old) {
-            let is_deleted = are_deleted(masks, &target(MsgId(new.target)))?;
-            return Ok(is_deleted.then(|| redacted(&old, new.encode_to_vec())));
+            let target = target(MsgId(new.target));
+            let new = if are_deleted(masks, &target)? {
+                Some(new)
+            } else {
+                let whole = frame::Operation::decode(old.content.clone()).unwrap_or_default();
+                crate::access::reactions::without_withdrawn(
+                    masks.rows,
+                    &target,
+                    header.sender,
+                    &whole,
+                )?
+            };
+            return Ok(new.map(|it| redacted(&old, it.encode_to_vec())));
         }
         let Some(new) = without_edit(&old) else {
             return Ok(None);

@@ -53,6 +53,7 @@ pub(super) async fn record(
             _ => unchecked.push((name, value)),
         }
     }
+    request.extensions_mut().insert(entry.notes.clone());
     let response = next.run(request).await;
     // The path of a failed request can have a name or a key in any place.
     if response.status().is_success() {

@@ -24,6 +24,17 @@ pub(super) struct Error {
     message: String,
     /// Whether the same request can succeed later.
     retryable: bool,
+    /// For an imported message that is stored, what is missing of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub lost: Option<Lost>,
+}
+
+/// The parts of an imported message that are not stored.
+#[derive(Clone, Copy, Debug, Default, Serialize, ToSchema)]
+pub(super) struct Lost {
+    pub reactions: u32,
+    pub pin: bool,
 }
 
 /// The body of every error response.
@@ -37,6 +48,7 @@ impl Error {
         Self {
             status,
             retry_after_s: 1,
+            lost: None,
             code,
             message: message.into(),
             retryable: matches!(

@@ -41,6 +41,8 @@ enum Cursor {
     Groups(u64),
     /// The user's own messages in one channel.
     Channel(u64, u64),
+    /// The user's reactions in one channel.
+    Reactions(u64, u64),
     Inbox(u64),
     /// The user's imported messages in the groups of one shard.
     Imported(ShardId, LogPlace),
@@ -54,6 +56,7 @@ impl fmt::Display for Cursor {
             Self::Blocks(after) => write!(f, "blocks.{after}"),
             Self::Groups(after) => write!(f, "groups.{after}"),
             Self::Channel(group, after) => write!(f, "{group}.{after}"),
+            Self::Reactions(group, after) => write!(f, "reactions{group}.{after}"),
             Self::Inbox(after) => write!(f, "inbox.{after}"),
             Self::Imported(
                 ShardId(shard),
@@ -88,7 +91,10 @@ impl Cursor {
             "blocks" => Self::Blocks(after),
             "groups" => Self::Groups(after),
             "inbox" => Self::Inbox(after),
-            group => Self::Channel(Id::parse(group)?.0, after),
+            group => match group.strip_prefix("reactions") {
+                Some(group) => Self::Reactions(Id::parse(group)?.0, after),
+                None => Self::Channel(Id::parse(group)?.0, after),
+            },
         })
     }
 }
@@ -172,9 +178,9 @@ impl Export<'_> {
                     return Ok(Some(Cursor::Inbox(0)));
                 };
                 let id = Id(group.group);
-                let name = &group.name;
+                let (name, url) = self.name_and_picture(group).await?;
                 let mut fields = json!({"id": id, "name": name, "member": group.is_member});
-                if let Some(url) = self.avatar_url(group).await? {
+                if !url.is_empty() {
                     fields["avatar_url"] = url.into();
                 }
                 self.line("group", fields);
@@ -185,7 +191,26 @@ impl Export<'_> {
                 let found = eraser.ask(Query::Written { group, user, after }).await?;
                 let last = found.events.last().map(|it| it.msg_id.cast_unsigned());
                 self.events(found.events);
-                last.map_or(Cursor::Groups(id), |last| Cursor::Channel(id, last))
+                let has_reactions = self
+                    .context
+                    .api
+                    .caller
+                    .check_feature(Feature::Backend)
+                    .is_ok();
+                match last {
+                    Some(last) => Cursor::Channel(id, last),
+                    None if has_reactions => Cursor::Reactions(id, 0),
+                    None => Cursor::Groups(id),
+                }
+            }
+            Cursor::Reactions(id, after) => {
+                self.context.api.caller.check_feature(Feature::Backend)?;
+                let group = GroupId(id);
+                let found = eraser.ask(Query::Reacted { group, user, after }).await?;
+                self.events(found.events);
+                found
+                    .next
+                    .map_or(Cursor::Groups(id), |it| Cursor::Reactions(id, it.seq))
             }
             Cursor::Inbox(after) => {
                 let found = eraser.ask(Query::Inbox { user, after }).await?;
@@ -199,17 +224,18 @@ impl Export<'_> {
         }))
     }
 
-    /// The picture that the user sees of a group. Only its home has that of a channel.
-    async fn avatar_url(&self, group: &GroupOfUser) -> Result<Option<String>, Error> {
-        let mut url = group.avatar_url.clone();
-        if url.is_empty() && group.is_member {
+    /// The name and the picture that the user sees of a group. Only its home has those of a channel.
+    async fn name_and_picture(&self, group: &GroupOfUser) -> Result<(String, String), Error> {
+        if group.avatar_url.is_empty() && group.is_member {
             match groups::read_of(self.context, group.group, GroupRead::State).await {
-                Ok(Body::GroupState(state)) if state.channel => url = state.avatar_url,
+                Ok(Body::GroupState(state)) if state.channel => {
+                    return Ok((state.name, state.avatar_url));
+                }
                 Err(refusal) if refusal.code != Code::NotFound => return Err(refusal.into()),
                 _ => {}
             }
         }
-        Ok(Some(url).filter(|it| !it.is_empty()))
+        Ok((group.name.clone(), group.avatar_url.clone()))
     }
 
     async fn is_erased(&self) -> Result<bool, Error> {

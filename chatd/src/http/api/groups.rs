@@ -126,6 +126,8 @@ pub(super) async fn create_group(
     }
     input::check_batch("members", members.len().max(1))?;
     context.user("owner", &owner)?;
+    context.audit_users("owners", [&owner]);
+    context.audit_users("members", &members);
     let op_id = id_bytes(context.operation_id()?);
     let create = frame::GroupCreate {
         op_id,
@@ -140,7 +142,9 @@ pub(super) async fn create_group(
         deletes_earlier_names: false,
         avatar_url,
     };
-    change_with(&context, &owner, Body::GroupCreate(create), data).await
+    let group = change_with(&context, &owner, Body::GroupCreate(create), data).await?;
+    context.audit.add("group", group.id);
+    Ok(group)
 }
 
 /// Returns a group.
@@ -260,6 +264,7 @@ pub(super) async fn add_members(
 ) -> Result<Json<Group>, Error> {
     let NewMembers { members } = input::json(&body)?;
     input::check_batch("members", members.len())?;
+    context.audit_users("members", &members);
     let op_id = id_bytes(context.operation_id()?);
     let group = context.id("group")?;
     change(
@@ -281,7 +286,9 @@ pub(super) async fn set_role(
     Access(context): Access<GROUPS_WRITE>,
     body: Bytes,
 ) -> Result<Json<Group>, Error> {
-    let role = match input::json::<MemberUpdate>(&body)?.role {
+    let MemberUpdate { role } = input::json(&body)?;
+    context.audit.add("role", role);
+    let role = match role {
         Role::Member => frame::Role::Member,
         Role::Admin => frame::Role::Admin,
         Role::Owner => frame::Role::Owner,

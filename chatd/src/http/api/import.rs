@@ -340,7 +340,16 @@ pub(super) async fn import_group(
     Access(context): Access<GROUPS_WRITE>,
     body: Bytes,
 ) -> Result<Json<Group>, Error> {
-    let import = check_group(&context, input::json(&body)?)?;
+    let source: ImportedGroup = input::json(&body)?;
+    input::check_batch("members", source.members.len().max(1))?;
+    let group = chat_proto::ids::GroupId::of_external(&context.app, &source.external_id);
+    context
+        .audit
+        .add("group", crate::workers::app_json::Id(group.0));
+    context.audit_users("owners", [&source.owner]);
+    context.audit_users("admins", source.admins.iter().take(MAX_ADMINS));
+    context.audit_users("members", &source.members);
+    let import = check_group(&context, source)?;
     Payer::as_one_item(import.run()).await
 }
 
@@ -451,16 +460,24 @@ pub(super) async fn import_messages(
         .buffered(BATCH_CONCURRENCY)
         .collect()
         .await;
-    for (at, refusal) in outcomes.into_iter().flatten() {
+    let mut results = Vec::from_iter(results.into_iter().map(|it| it.map(Sent::from)));
+    for (at, is_pin, refusal) in outcomes.into_iter().flatten() {
+        let earlier = results[at].as_ref().err();
+        let mut lost = earlier.and_then(|it| it.lost).unwrap_or_default();
+        (lost.reactions, lost.pin) = (lost.reactions + u32::from(!is_pin), lost.pin || is_pin);
+        // The batch is worth repeating if any of the operations is.
         let message = format!(
             "the message is stored, but a reaction to it or its pin is not: {}",
             refusal.message
         );
-        results[at] = Err(Refusal { message, ..refusal }.into());
+        if !earlier.is_some_and(Error::is_retryable) {
+            results[at] = Err(Refusal { message, ..refusal }.into());
+        }
+        if let Err(error) = &mut results[at] {
+            error.lost = Some(lost);
+        }
     }
-    let results = results
-        .into_iter()
-        .map(|it| ItemResult::from(it.map(Sent::from)));
+    let results = results.into_iter().map(ItemResult::from);
     Ok(Json(MessageResults {
         results: results.collect(),
     }))
@@ -638,18 +655,22 @@ fn list_operations<'a>(
     operations
 }
 
-/// Applies an operation to the batch's message `at`, and returns its error. A message that is gone takes none.
+/// Applies an operation to the batch's message `at`, and returns its error and whether it is the pin. A message that is gone takes none.
 async fn operate(
     context: &Context,
     at: usize,
     msg_id: i64,
     name: &str,
     operation: Body,
-) -> Option<(usize, Refusal)> {
+) -> Option<(usize, bool, Refusal)> {
     let refusal = commit_operation(context, name, None, &operation, |to| {
         backdated(to, MsgId(msg_id))
     })
     .await
     .err()?;
-    (!matches!(refusal.code, Code::NotFound | Code::MessageDeleted)).then_some((at, refusal))
+    (!matches!(refusal.code, Code::NotFound | Code::MessageDeleted)).then_some((
+        at,
+        matches!(operation, Body::Pin(_)),
+        refusal,
+    ))
 }

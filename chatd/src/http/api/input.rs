@@ -38,6 +38,8 @@ const DEFAULT_PAGE: u32 = 50;
 pub(super) struct Context {
     pub api: Arc<Api>,
     pub app: String,
+    /// Further parameters for the request's line in the audit log.
+    pub audit: crate::telemetry::logging::audit::Notes,
     params: BTreeMap<String, String>,
     uri: Uri,
     idempotency_key: Option<HeaderValue>,
@@ -120,6 +122,7 @@ impl Context {
             api,
             app: params.remove("app").unwrap_or_default(),
             params,
+            audit: parts.extensions.get().cloned().unwrap_or_default(),
             uri: parts.uri.clone(),
             idempotency_key: parts.headers.get("idempotency-key").cloned(),
         }
@@ -155,6 +158,12 @@ impl Context {
     pub(super) fn user(&self, field: &str, name: &str) -> Result<UserId, Error> {
         check_name(field, name)?;
         Ok(UserId::of(&self.app, name))
+    }
+
+    /// Names the users who are given access in the audit log.
+    pub(super) fn audit_users<'a>(&self, name: &str, users: impl IntoIterator<Item = &'a String>) {
+        let ids = users.into_iter().map(|it| Id(UserId::of(&self.app, it).0));
+        self.audit.add(name, Vec::from_iter(ids));
     }
 
     /// The ids of the users whom a message mentions.
@@ -216,9 +225,29 @@ impl Context {
             .to_str()
             .ok()
             .and_then(|text| Uuid::try_parse(text.trim_matches('"')).ok());
-        uuid.and_then(|uuid| ClientId::from_slice(uuid.as_bytes())).ok_or_else(|| {
-            Error::invalid("`Idempotency-Key` must be a UUID of version 7, because deduplication uses its time")
-        })
+        let uuid = uuid.ok_or_else(|| Error::invalid("`Idempotency-Key` must be a UUID"))?;
+        if let Some(id) = ClientId::from_slice(uuid.as_bytes()) {
+            return Ok(id);
+        }
+        self.api
+            .caller
+            .check_feature(Feature::Backend)
+            .map_err(|_| {
+                Error::invalid(
+                    "`Idempotency-Key` must be a UUID of version 7 until the upgrade is finalized",
+                )
+            })?;
+        // Another UUID becomes an id with the time 0.
+        let mut hash = [0; 10];
+        blake3::Hasher::new()
+            .update(uuid.as_bytes())
+            .finalize_xof()
+            .fill(&mut hash);
+        Ok(ClientId(
+            uuid::Builder::from_unix_timestamp_millis(0, &hash)
+                .into_uuid()
+                .into_bytes(),
+        ))
     }
 }
 

@@ -7,6 +7,8 @@ use utoipa::{OpenApi, openapi};
 
 use super::error::ErrorResponse;
 
+mod webhooks;
+
 const ERRORS: [(&str, &str); 8] = [
     (
         "400",
@@ -49,6 +51,7 @@ pub(super) fn base() -> openapi::OpenApi {
 pub(super) fn complete(generated: &openapi::OpenApi) -> Value {
     let mut document = json!(generated);
     simplify_schemas(&mut document["components"]["schemas"]);
+    webhooks::describe(&mut document);
     document["components"]["securitySchemes"] =
         json!({"key": {"type": "http", "scheme": "bearer"}});
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
@@ -159,7 +162,7 @@ fn idempotency_key() -> Value {
     json!({
         "name": "Idempotency-Key",
         "in": "header",
-        "description": "A UUID of version 7. A request that repeats it takes effect once.",
+        "description": "A UUID. A request that repeats it takes effect once.",
         "schema": {"type": "string", "format": "uuid"},
     })
 }

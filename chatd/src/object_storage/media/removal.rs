@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use crate::base::clock;
 use chat_proto::{
     error::{Code, Refusal},
     frame,
@@ -10,10 +11,12 @@ use chat_proto::{
     media::Address,
 };
 use chatd_core::base::level::Feature;
+use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::media::{MediaQuery, PAGE_FILES};
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::backup::Role;
 use chatd_core::schema::command::media::{MediaFile, MediaState, MediaStep};
+use chatd_core::schema::{command::media::ENDED_MS, settings::RETENTION_PAUSED};
 use futures_util::future::try_join_all;
 
 use super::{Media, not_found};
@@ -21,6 +24,9 @@ use crate::shards::caller::unexpected;
 
 /// The longest pause between two searches for files that are due.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How far a shard's retention floor can be behind its newest expired message.
+const FLOOR_LAG_MS: u64 = 3_600_000;
 
 /// Who else may need the bytes of this cluster's files.
 #[derive(PartialEq)]
@@ -71,14 +77,57 @@ impl Media {
 
     /// Deletes the file with this address, and not a later one that has the same id.
     pub(crate) async fn remove_by_address(&self, address: Address) -> Result<(), Refusal> {
-        let row = self.rows(address.user, address.id).await?.files.pop();
-        let file = row
-            .filter(|it| it.address() == address)
+        let mut files = self.rows(address.user, address.id).await?.files.into_iter();
+        let file = files
+            .find(|it| it.address() == address)
             .ok_or_else(not_found)?;
         self.remove(&file, MediaStep::Delete(())).await.map(drop)
     }
 
-    /// Removes unfinished uploads after their timeout, and completes interrupted deletions.
+    /// The time up to which the files of messages are no longer needed. A message's copies are in several shards.
+    async fn expired_until_ms(&self) -> Result<u64, Refusal> {
+        let (caller, mut floors) = (self.caller.pinned(), Vec::new());
+        let Reply::Settings(settings) = caller.call(SYSTEM, Call::Read(Query::Settings)).await?
+        else {
+            return Err(unexpected());
+        };
+        let (age_ms, bytes) = (settings.retention_age_ms, settings.retention_bytes);
+        if age_ms | bytes == 0 || (age_ms | bytes) & RETENTION_PAUSED != 0 {
+            return Ok(ENDED_MS);
+        }
+        for shard in caller.map().shards() {
+            let Reply::Count(ms) = caller.call(shard, Call::Peek(Query::ExpiredBefore)).await?
+            else {
+                return Err(unexpected());
+            };
+            floors.push(ms.saturating_sub(1));
+        }
+        // A quiet shard has nothing to expire. The age counts only as far as some shard has followed it, so that a
+        // wrong clock on this node does not delete every file.
+        let followed = floors.iter().max().filter(|it| age_ms != 0 && **it != 0);
+        let followed_ms = followed.map_or(0, |it| it + FLOOR_LAG_MS);
+        let by_age = clock::now().unix_ms.saturating_sub(age_ms).min(followed_ms);
+        Ok(by_age
+            .max(floors.into_iter().min().unwrap_or(0))
+            .max(ENDED_MS))
+    }
+
+    /// Withdraws the files of a shard whose last use is not after this time.
+    async fn withdraw_unused(&self, shard: ShardId, until_ms: u64) -> Result<(), Refusal> {
+        loop {
+            let peek = Call::Peek(Query::Media(MediaQuery::UsedUntil(until_ms)));
+            let Reply::Media(rows) = self.caller.call(shard, peek).await? else {
+                return Err(unexpected());
+            };
+            if rows.files.is_empty() {
+                return Ok(());
+            }
+            let withdraw = |it| self.commit(it, MediaStep::WithdrawUnused(it.used_ms));
+            try_join_all(rows.files.iter().map(withdraw)).await?;
+        }
+    }
+
+    /// Removes the files of expired messages and deleted groups, and unfinished uploads after their timeout. It also completes interrupted deletions.
     pub(crate) async fn sweep(self: Arc<Self>) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL.min(Duration::from_millis(self.upload_timeout_ms)))
@@ -88,7 +137,16 @@ impl Media {
             }
             let shards = &self.caller.shards;
             let led = |shard: &ShardId| shards.peers().leader_elsewhere(*shard).is_none();
+            let mut until_ms = None;
+            if self.expires_with_messages && self.caller.check_feature(Feature::Backend).is_ok() {
+                until_ms = Some(self.expired_until_ms().await.unwrap_or(ENDED_MS));
+            }
             for shard in shards.walk_order().filter(led).collect::<Vec<_>>() {
+                if let Some(until_ms) = until_ms
+                    && let Err(refusal) = self.withdraw_unused(shard, until_ms).await
+                {
+                    tracing::debug!(%shard, %refusal, "the files of expired messages cannot be withdrawn now");
+                }
                 if let Err(refusal) = self.sweep_shard(shard).await {
                     tracing::debug!(%shard, %refusal, "unfinished uploads cannot be removed now");
                 }
@@ -108,8 +166,12 @@ impl Media {
             }
             // One file that cannot be removed must not hold back the rest of its page.
             let mut failure = Ok(());
-            for file in &due {
-                match self.remove(file, MediaStep::Expire(())).await {
+            let removals = due.iter().map(|it| self.remove(it, MediaStep::Expire(())));
+            for (file, removed) in due
+                .iter()
+                .zip(futures_util::future::join_all(removals).await)
+            {
+                match removed {
                     Ok(true) if file.state() == MediaState::Uploading => {
                         self.metrics.media.count_upload("expired")
                     }

@@ -114,6 +114,11 @@ impl Media {
             self.remove(&file, MediaStep::Delete(())).await?;
             rows = self.rows(user, create.id).await?;
         }
+        // The uploader must not learn of a report, so its file takes neither an id nor a part of the quota.
+        if self.caller.check_feature(Feature::Backend).is_ok() {
+            rows.files.retain(|it| !it.is_withdrawn);
+            rows.usage = rows.usage.as_shown(self.quota_bytes);
+        }
         let (file, is_new) = match rows.files.pop() {
             Some(file) => (file, false),
             None => self.begin(user, &create, rows.usage).await?,
@@ -189,6 +194,10 @@ impl Media {
             multipart_id: file.multipart_id.clone(),
             quota_bytes: self.quota_bytes,
             timeout_ms: self.upload_timeout_ms,
+            conversation: self
+                .caller
+                .check_feature(Feature::Backend)
+                .map_or(0, |()| create.conversation),
         };
         match self.commit(&file, MediaStep::Create(reservation)).await {
             Ok(Some(row)) if row.secret == file.secret => {

@@ -1,6 +1,7 @@
 //! The audit log, with one JSON line for each request to the server API or the admin API. A line names users by their
 //! ids, and takes no text from a query or a body. It therefore holds no name that an erasure would have to remove.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{
     fs::File,
     io::{self, Write as _},
@@ -92,6 +93,23 @@ pub(crate) struct Entry {
     /// Whether the line is written only if the credential is refused.
     #[serde(skip)]
     pub(crate) is_routine: bool,
+    #[serde(skip)]
+    pub(crate) notes: Notes,
+}
+
+/// The parameters that a handler adds before it acts, so that the line has them whatever the outcome.
+#[derive(Clone, Default)]
+pub(crate) struct Notes(Arc<Mutex<Map<String, Value>>>);
+
+impl Notes {
+    /// Adds ids or other values that cannot be a user's name or text.
+    pub(crate) fn add(&self, name: &str, value: impl Serialize) {
+        self.lock().insert(name.into(), serde_json::json!(value));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Map<String, Value>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// A parameter that a handler adds to the line, as an extension of its response.
@@ -126,6 +144,7 @@ impl Entry {
             params: Map::new(),
             status: None,
             is_routine: false,
+            notes: Notes::default(),
         })
     }
 
@@ -139,6 +158,9 @@ impl Entry {
 
     pub(crate) fn finish(mut self, response: Response) -> Response {
         self.status = Some(response.status().as_u16());
+        if let Some(notes) = response.extensions().get::<Notes>() {
+            self.params.append(&mut notes.lock());
+        }
         if let Some(Detail(name, value)) = response.extensions().get() {
             self.params.insert((*name).into(), value.clone());
         }
@@ -148,6 +170,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
+        self.params.append(&mut self.notes.lock());
         if (!self.is_routine || matches!(self.status, Some(401 | 403)))
             && let (Some(queue), Ok(mut line)) = (QUEUE.get(), serde_json::to_vec(self))
         {

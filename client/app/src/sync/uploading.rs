@@ -105,6 +105,7 @@ async fn upload_file(shared: &Shared, link: &Link, item: &Item) -> Result<()> {
             db.change_item(item.number(), |it| it.stored.set_file(index, file.clone()))
         })?;
     }
+    let group = is_encrypted.then(|| item.conversation());
     let upload_thumbnail = async {
         let Some(thumbnail) = &mut thumbnail else {
             return Ok(());
@@ -114,13 +115,12 @@ async fn upload_file(shared: &Shared, link: &Link, item: &Item) -> Result<()> {
             mime_type: thumbnail_type(shared, id).map_err(unreadable)?.to_owned(),
             ..MediaReference::default()
         };
-        thumbnail.media.url = upload(shared, link, thumbnail_id(id), &about, is_encrypted)
-            .await?
-            .url;
+        let uploaded = upload(shared, link, thumbnail_id(id), &about, group);
+        thumbnail.media.url = uploaded.await?.url;
         Ok(())
     };
     let (uploaded, ()) = tokio::try_join!(
-        upload(shared, link, id, &file.media, is_encrypted),
+        upload(shared, link, id, &file.media, group),
         upload_thumbnail
     )?;
     let media = &mut file.media;
@@ -209,8 +209,9 @@ async fn upload(
     link: &Link,
     id: u64,
     about: &MediaReference,
-    is_encrypted: bool,
+    encrypted_group: Option<u64>,
 ) -> Result<MediaReference> {
+    let is_encrypted = encrypted_group.is_some();
     let (store, path) = (
         Arc::clone(&shared.store),
         shared.store.directory.upload(id, is_encrypted),
@@ -219,7 +220,7 @@ async fn upload(
         true => Upload::file(path, "application/octet-stream"),
         false => Upload::file(path, &about.mime_type).name(&about.name),
     };
-    let upload = upload
+    let upload = internal::for_conversation(upload, encrypted_group.unwrap_or(0))
         .id(link.upload_id(id))
         .on_progress(move |bytes, _| store.set_progress(&id.to_string(), bytes));
     match link.client.upload(internal::for_slow_links(upload)).await {

@@ -5,6 +5,7 @@ mod clouds;
 mod deletion;
 mod fixture;
 mod gateway;
+mod lifetime;
 mod page;
 mod resuming;
 

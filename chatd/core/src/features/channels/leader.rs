@@ -236,7 +236,14 @@ impl Channels {
         let is_inline =
             bytes <= INLINE_BYTES && (further == 0 || cx.out.channel_events.passes(now_ms).is_ok());
         if !is_inline {
-            cx.channel_tails.insert(cx.now.mono_ms, head);
+            // Retention spares only young messages, so their age counts towards their time in the cache.
+            let oldest_ms = head
+                .events
+                .first()
+                .map_or(0, |it| it.header().msg_id.unix_ms());
+            let age_ms = cx.now.unix_ms.saturating_sub(oldest_ms);
+            cx.channel_tails
+                .insert(cx.now.mono_ms.saturating_sub(age_ms), head);
         } else if head.seq > followed.seq {
             cx.channel_tails.remove(head.group);
         }

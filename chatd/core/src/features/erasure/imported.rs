@@ -1,6 +1,8 @@
 //! Finds a user's imported messages, and reactions to such messages, for an export. The user needs neither an account
-//! nor a membership, and no row lists them, so the logs that begin with an imported event are searched.
+//! nor a membership, and no row lists them, so the logs that begin with an imported event are searched. No row lists
+//! a user's reactions in a channel either.
 
+use chat_proto::ids::MsgId;
 use chat_proto::{
     event::Header,
     frame,
@@ -71,6 +73,38 @@ pub(super) fn search(
     Ok(None)
 }
 
+/// Adds a user's reactions to those messages of a channel that were not imported. Returns where to continue.
+pub(super) fn search_channel(
+    store: &impl ReadRows,
+    group: GroupId,
+    user: UserId,
+    mut after: u64,
+    events: &mut Vec<frame::Event>,
+) -> Result<Option<LogPlace>, Unreadable> {
+    if !is_channel(store, group)? {
+        return Ok(None);
+    }
+    let target = |id: u64| Target::in_group(group, MsgId(id.cast_signed()));
+    for _ in 0..GROUPS {
+        let from = target(after.saturating_add(1)).reactions_key(UserId(0));
+        let to = target(u64::MAX).reactions_key(UserId(u64::MAX));
+        let Some((key, _)) = store.range(&keys::headers(from, to, 1))?.pop() else {
+            return Ok(None);
+        };
+        after = key.number(8);
+        if !target(after).msg_id.is_imported() {
+            events.extend(as_operations(store, &target(after), user)?);
+        }
+        if events.len() >= EVENT_BATCH {
+            break;
+        }
+    }
+    Ok(Some(LogPlace {
+        seq: after,
+        ..LogPlace::default()
+    }))
+}
+
 fn read_headers(
     store: &impl ReadRows,
     group: GroupId,
@@ -109,22 +143,36 @@ fn read_reactions(
     if !header.msg_id.is_imported() {
         return Ok(Vec::new());
     }
-    let target = Target::in_group(group, header.msg_id);
+    let events = as_operations(store, &Target::in_group(group, header.msg_id), user)?;
+    let is_in_inbox =
+        || {
+            let member = store.load::<Member>(&member_key(group, user.key()))?;
+            Ok(member.is_some_and(|it| it.joined_seq <= header.group_seq)
+                && !is_channel(store, group)?)
+        };
+    Ok(if events.is_empty() || is_in_inbox()? {
+        Vec::new()
+    } else {
+        events
+    })
+}
+
+fn as_operations(
+    store: &impl ReadRows,
+    target: &Target,
+    user: UserId,
+) -> Result<Vec<frame::Event>, Unreadable> {
     let Some(row) = store.load::<Reactions>(&target.reactions_key(user))? else {
         return Ok(Vec::new());
     };
-    let member = store.load::<Member>(&member_key(group, user.key()))?;
-    if member.is_some_and(|it| it.joined_seq <= header.group_seq) && !is_channel(store, group)?
-        || are_erased(store, user, header.msg_id, &row)?
-        || are_deleted(&masks::of(store), &target)?
-    {
+    if are_erased(store, user, target.msg_id, &row)? || are_deleted(&masks::of(store), target)? {
         return Ok(Vec::new());
     }
     let event = |emoji| frame::Event {
-        conversation: group.0,
+        conversation: target.conversation.0,
         sender: user.0,
         what: Some(frame::event::What::Operation(frame::Operation {
-            target: header.msg_id.0,
+            target: target.msg_id.0,
             kind: Some(frame::operation::Kind::Reacted(frame::Reacted {
                 emoji,
                 removed: false,

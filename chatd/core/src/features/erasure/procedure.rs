@@ -125,7 +125,9 @@ pub async fn ask(cluster: &impl Cluster, query: Query) -> Result<Found, Refusal>
         }
         Query::Imported { shard, .. } => return at(cluster, shard, read(query)).await,
         Query::User { user } | Query::Groups { user, .. } | Query::Inbox { user, .. } => user.key(),
-        Query::Successor { group, .. } | Query::Written { group, .. } => group.key(),
+        Query::Successor { group, .. }
+        | Query::Written { group, .. }
+        | Query::Reacted { group, .. } => group.key(),
     };
     let mut found = with_current_map(cluster, |_| vec![(cluster.home(key), read(query))]).await?;
     Ok(found.pop().unwrap_or_default().1)

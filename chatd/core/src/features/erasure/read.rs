@@ -77,6 +77,9 @@ pub(crate) fn query(store: &impl ReadRows, query: Query) -> Result<Found, Unread
                 .collect::<Result<_, _>>()?;
         }
         Query::Written { group, user, after } => found.events = written(store, group, user, after)?,
+        Query::Reacted { group, user, after } => {
+            found.next = imported::search_channel(store, group, user, after, &mut found.events)?
+        }
         Query::Imported {
             app, user, from, ..
         } => found.next = imported::search(store, app, user, from, &mut found.events)?,

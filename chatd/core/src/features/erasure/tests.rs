@@ -264,6 +264,7 @@ impl Shards {
                 emoji,
                 actor: actor.user().0,
                 actor_name: actor.name.clone(),
+                withdraws: false,
             },
             digest: 1,
             ..Default::default()

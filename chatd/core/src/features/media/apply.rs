@@ -1,28 +1,48 @@
 //! Records the steps in the life of a file.
 //!
-//! A file has a removal row unless it is stored. Its own row is deleted only after its bytes, so the store
+//! A file has a removal row unless it is stored for good. Its own row is deleted only after its bytes, so the store
 //! never holds a file that no row names.
 
 use chat_proto::{error::Code, ids::UserId};
 use prost::Message;
 
-use super::rows::{Removal, file_key, removal_key, usage_key};
+use super::rows::{Removal, displaced_key, file_key, removal_keys, usage_key};
 use crate::access::{Actor, UseInbox, UseRight, authorize};
 use crate::rpc::service::Reply;
 use crate::rpc::service::media::{MediaRows, MediaUsage};
 use crate::schema::command::media::{
-    FileReport, MediaChange, MediaFile, MediaReservation, MediaState, MediaStep, find_address,
+    ENDED_MS, FileReport, MediaChange, MediaFile, MediaReservation, MediaState, MediaStep,
+    find_address,
 };
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::policy::Right;
 use crate::schema::view::{Stepped, View, refuse, user};
 use crate::shard::changes::Changes;
 
+pub(crate) mod lifetime;
+
 /// Applies a change, and answers with the file as it is afterwards.
 pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Changes) -> Stepped<()> {
     shard.owns(user(change.user)?.key())?;
-    let old: Option<MediaFile> = shard.load(&file_key(change.user, change.id))?;
+    let mut old = load(shard, change.user, change.id, &change.secret)?;
     let mut usage: MediaUsage = shard.load(&usage_key(change.user))?.unwrap_or_default();
+    if let Some(MediaStep::Create(_)) = change.step
+        && shard.context.rules.binds_files()
+        && let Some(reported) = old.take_if(|it| it.is_withdrawn && it.secret != change.secret)
+    {
+        // The uploader must not learn of the report, so the id is free as after any deletion.
+        let displaced = MediaFile {
+            is_displaced: true,
+            ..reported.clone()
+        };
+        subtract(&reported, &mut usage, changes);
+        add(&displaced, &mut usage, changes);
+    }
+    if let (Some(MediaStep::WithdrawUnused(ENDED_MS)), Some(file)) = (&change.step, &old) {
+        let through = crate::access::masks::of(shard)
+            .deleted_through(chat_proto::ids::ConversationId(file.group))?;
+        lifetime::release(shard, file.group, through, changes)?;
+    }
     let new = match (&change.step, old.clone()) {
         (None, _) => return refuse(Code::InvalidArgument, "the request changes nothing"),
         (Some(MediaStep::Create(reservation)), None) => {
@@ -41,6 +61,23 @@ pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Chang
     Ok(())
 }
 
+/// The file with this id and secret, or else the one that has the id.
+fn load(shard: &View<'_>, user: u64, id: u64, secret: &[u8]) -> Stepped<Option<MediaFile>> {
+    let file: Option<MediaFile> = shard.load(&file_key(user, id))?;
+    if secret.len() != 16 || file.as_ref().is_some_and(|it| it.secret == secret) {
+        return Ok(file);
+    }
+    Ok(shard.load(&displaced_key(user, id, secret))?.or(file))
+}
+
+/// Changes the lifetime of a file, which leaves its user's usage as it is.
+fn update(old: &MediaFile, changes: &mut Changes, change: impl FnOnce(&mut MediaFile)) {
+    let (mut new, mut unused) = (old.clone(), MediaUsage::default());
+    change(&mut new);
+    subtract(old, &mut unused, changes);
+    add(&new, &mut unused, changes);
+}
+
 /// Counts a report that names a file, or its resolution.
 pub(crate) fn count_report(
     shard: &View<'_>,
@@ -50,7 +87,12 @@ pub(crate) fn count_report(
     let Some(address) = find_address(&report.address) else {
         return Ok(());
     };
-    let old = shard.load::<MediaFile>(&file_key(address.user, address.id))?;
+    let old = load(
+        shard,
+        address.user,
+        address.id,
+        &address.secret.to_be_bytes(),
+    )?;
     let Some(old) = old.filter(|it| it.address() == address) else {
         return Ok(());
     };
@@ -82,7 +124,7 @@ fn replace(
     if let Some(old) = old {
         subtract(old, usage, changes);
         if new.is_none() {
-            changes.delete(file_key(user, old.id));
+            changes.delete(Removal::of(old).file_key());
         }
     }
     if let Some(new) = new {
@@ -111,8 +153,13 @@ fn create(
             Right::Upload,
         )?;
     }
-    let admitted = usage.admits(reservation.size_bytes, reservation.quota_bytes);
-    admitted?;
+    let may_expire = shard.context.rules.binds_files();
+    let usage = if may_expire {
+        usage.as_shown(reservation.quota_bytes)
+    } else {
+        usage
+    };
+    usage.admits(reservation.size_bytes, reservation.quota_bytes)?;
     let file = MediaFile {
         user: change.user,
         id: change.id,
@@ -124,6 +171,9 @@ fn create(
         created_ms: shard.context.ts_ms,
         state: MediaState::Uploading.into(),
         due_ms: shard.context.ts_ms.saturating_add(reservation.timeout_ms),
+        may_expire,
+        used_ms: shard.context.ts_ms * u64::from(reservation.conversation != 0),
+        group: lifetime::group_of(reservation.conversation),
         ..MediaFile::default()
     };
     // Later states add a few bytes to the row.
@@ -143,6 +193,10 @@ fn advance(mut file: MediaFile, step: &MediaStep, now_ms: u64) -> Option<MediaFi
             file.set_state(MediaState::Stored);
             file.multipart_id.clear();
             file.due_ms = 0;
+            file.used_ms = now_ms * u64::from(file.used_ms != 0);
+        }
+        (MediaStep::WithdrawUnused(ms), MediaState::Stored) if *ms == file.used_ms => {
+            return advance(file, &MediaStep::Withdraw(()), now_ms);
         }
         (MediaStep::Withdraw(()), MediaState::Stored) if file.reports > 0 => {
             file.is_withdrawn = true
@@ -166,11 +220,9 @@ fn add(file: &MediaFile, usage: &mut MediaUsage, changes: &mut Changes) {
     usage.withdrawn_bytes += file.size_bytes * u64::from(file.is_withdrawn);
     usage.files += 1;
     usage.uploads += u32::from(file.state() == MediaState::Uploading);
-    changes.put(file_key(file.user, file.id), file);
-    if file.state() != MediaState::Stored {
-        let (user, id) = (file.user, file.id);
-        changes.put(removal_key(file), &Removal { user, id });
-    }
+    let removal = Removal::of(file);
+    changes.put(removal.file_key(), file);
+    removal_keys(file).for_each(|key| changes.put(key, &removal));
 }
 
 fn subtract(file: &MediaFile, usage: &mut MediaUsage, changes: &mut Changes) {
@@ -181,7 +233,5 @@ fn subtract(file: &MediaFile, usage: &mut MediaUsage, changes: &mut Changes) {
     usage.files = usage.files.saturating_sub(1);
     let uploads = u32::from(file.state() == MediaState::Uploading);
     usage.uploads = usage.uploads.saturating_sub(uploads);
-    if file.state() != MediaState::Stored {
-        changes.delete(removal_key(file));
-    }
+    removal_keys(file).for_each(|key| changes.delete(key));
 }

@@ -3,7 +3,9 @@
 use chat_proto::{ids::UserId, media::Address};
 use prost::Message;
 
-use super::rows::{Removal, file_key, usage_key};
+use crate::schema::rows::queue::decode_rows;
+
+use super::rows::{Removal, USED, displaced_key, file_key, usage_key};
 use crate::access::relations;
 use crate::base::plant::is_planted;
 use crate::replication::store::{Key, ReadRows, Unreadable};
@@ -23,6 +25,17 @@ fn page<M: Message + Default>(
         .collect()
 }
 
+/// A page of the files whose removal rows begin with a number in this range.
+fn listed(store: &impl ReadRows, first: u64, last: u64) -> Result<Vec<MediaFile>, Unreadable> {
+    let [from, to] =
+        [[first, 0, 0], [last, u64::MAX, u64::MAX]].map(|it| keys::of_shard(MEDIA_REMOVAL, &it));
+    let mut files = Vec::new();
+    for removal in page::<Removal>(store, from, to)? {
+        files.extend(store.load(&removal.file_key())?);
+    }
+    Ok(files)
+}
+
 /// Answers a query at the time `now_ms`.
 pub(crate) fn query(
     store: &impl ReadRows,
@@ -40,17 +53,27 @@ pub(crate) fn query(
             after: u64::MAX, ..
         } => {}
         MediaQuery::List { user, after } => {
-            found.files = page(store, file_key(user, after + 1), file_key(user, u64::MAX))?;
-        }
-        MediaQuery::Due => {
-            let until = keys::of_shard(MEDIA_REMOVAL, &[now_ms, u64::MAX, u64::MAX]);
-            for Removal { user, id } in page(store, keys::of_shard(MEDIA_REMOVAL, &[]), until)? {
-                found.files.extend(store.load(&file_key(user, id))?);
+            let end = |id| displaced_key(user, id, &[u8::MAX; 16]);
+            found.files = page(store, file_key(user, after + 1), end(u64::MAX))?;
+            // The next page begins with the next id.
+            if let Some(last) = found.files.get(PAGE_FILES - 1) {
+                let rest = keys::behind(&Removal::of(last).file_key());
+                let rest = store.range(&keys::headers(rest, end(last.id), usize::MAX))?;
+                found.files.extend(decode_rows::<MediaFile>(&rest)?);
             }
         }
+        MediaQuery::Due => found.files = listed(store, 0, now_ms)?,
+        MediaQuery::UsedUntil(ms) => found.files = listed(store, USED, USED + ms.min(now_ms))?,
     }
     if let MediaQuery::File { user, .. } | MediaQuery::List { user, .. } = query {
         found.usage = store.load(&usage_key(user))?.unwrap_or_default();
+    }
+    if let MediaQuery::File { user, id } = query
+        && found.usage.withdrawn_bytes > 0
+        && !relations::is_closed(store, UserId(user).key())?
+    {
+        let [from, to] = [0, u8::MAX].map(|it| displaced_key(user, id, &[it; 16]));
+        found.files.splice(..0, page(store, from, to)?);
     }
     Ok(found)
 }
@@ -63,7 +86,7 @@ pub fn stored_files(store: &impl ReadRows) -> Result<Vec<(Address, u64)>, Unread
         while let Some(first) = from {
             let rows: Vec<MediaFile> = page(store, first, Key::last(inbox, FILE))?;
             let last = rows.get(PAGE_FILES - 1);
-            from = last.map(|it| keys::behind(&file_key(it.user, it.id)));
+            from = last.map(|it| keys::behind(&Removal::of(it).file_key()));
             let stored = rows.iter().filter(|it| it.state() == MediaState::Stored);
             files.extend(stored.map(|it| (it.address(), it.size_bytes)));
         }

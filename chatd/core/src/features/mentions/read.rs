@@ -58,6 +58,12 @@ pub(crate) fn unread(
                     && (mention.edit_id == 0 || lists(Index::Messages)?))
             }
         };
+        // A channel's home knows no blocks, and has no row for the mention of a blocker.
+        let is_from_blocked = matches!(seen.log, Log::Inbox(_))
+            && crate::access::relations::has_blocked(store, user, UserId(mention.sender))?;
+        if is_from_blocked {
+            continue;
+        }
         count += u32::from(
             !overlay.is_withdrawn()
                 && overlay.edit_id == mention.edit_id

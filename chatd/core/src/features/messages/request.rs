@@ -264,7 +264,13 @@ fn submit(ex: &mut Exchange<'_>, claimed: Option<ClientId>, send: frame::Send) -
     pending.inboxes = checked.to_name.is_some().into();
     pending.most += if to.group().is_none() { cost::INBOX } else { 0 };
     let salt = ex.session.salt();
-    let request = build_send(checked, ex.identity(), previous, ex.origin(), salt);
+    let blockers = ex.blockers_among(&checked.send.mentions);
+    let mut request = build_send(checked, ex.identity(), previous, ex.origin(), salt);
+    if let Request::Send { send, .. } = &mut request
+        && to.group().is_some()
+    {
+        send.blockers = blockers;
+    }
     let shard = router::of_conversation(&ex.session.map, to);
     hook::submit_request(ex, pending, ToShard::new(&ex.session.map, shard, request));
     Ok(())

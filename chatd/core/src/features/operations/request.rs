@@ -43,6 +43,9 @@ fn submit(ex: &mut Exchange<'_>, conversation: u64, operation: &frame::Operation
     op.is_text = op.action.verb() == Verb::React
         && is_text(&op.action.emoji)
         && ex.session.has(Feature::PublicTexts);
+    if let Some(Kind::Edited(edited)) = &operation.kind {
+        op.blockers = ex.blockers_among(&edited.mentions);
+    }
     ex.admit()?;
     let reaches_group = op.action.verb() != Verb::Hide;
     let group = ConversationId(conversation)
@@ -149,6 +152,7 @@ pub(crate) fn build(
             emoji: emoji.to_owned(),
             actor: identity.user.0,
             actor_name: identity.name.clone(),
+            withdraws: false,
         },
         digest: u64::from_be_bytes(digest),
         ..Operation::default()
@@ -201,16 +205,23 @@ fn check_emoji(emoji: &str) -> Result<&str, Refusal> {
     Ok(emoji)
 }
 
-/// Whether a reaction is more than one character, one emoji, or a short name such as `:+1:` or `like`. Only sessions
-/// decide this, because replicas may know different emoji.
+/// Whether a reaction is more than one character, one emoji, or a known short name such as `:+1:` or `like`. Only
+/// sessions decide this, because replicas may know different emoji.
 pub(crate) fn is_text(reaction: &str) -> bool {
-    const NAME_BYTES: usize = 32;
-    const NAME_DIGITS: usize = 4;
-    let is_name = reaction.len() <= NAME_BYTES
-        && reaction
-            .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b":_+-".contains(&it))
-        && reaction.bytes().filter(u8::is_ascii_digit).count() <= NAME_DIGITS;
+    /// The names of other chat services that no emoji has.
+    const NAMES: [&str; 10] = [
+        "like", "dislike", "love", "haha", "wow", "sad", "care", "laugh", "upvote", "downvote",
+    ];
+    let name = reaction
+        .strip_prefix(':')
+        .and_then(|it| it.strip_suffix(':'));
+    let name = name.unwrap_or(reaction).to_ascii_lowercase();
+    // Slack appends the skin tone.
+    let name = match name.split_once("::skin-tone-") {
+        Some((name, "2" | "3" | "4" | "5" | "6")) => name,
+        _ => &name,
+    };
+    let is_name = NAMES.contains(&name) || emojis::get_by_shortcode(name).is_some();
     let symbol = reaction.trim_end_matches('\u{fe0f}');
     !is_name && symbol.chars().count() > 1 && emojis::get(reaction).is_none()
 }

@@ -364,6 +364,7 @@ fn a_deletion_is_queued_once_even_if_the_receiver_has_hidden_the_message() {
                 emoji: String::new(),
                 actor: actor.user().0,
                 actor_name: actor.name.clone(),
+                withdraws: false,
             },
             digest: 0,
             ..Default::default()

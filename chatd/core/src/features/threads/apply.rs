@@ -13,6 +13,7 @@ use crate::access::{
 };
 use crate::replication::store::Direction;
 use crate::schema::command::Command;
+use crate::schema::command::outbox::Effect;
 use crate::schema::command::threads::ThreadMark;
 use crate::schema::rows::action::Verb;
 use crate::schema::rows::channel::hiding_key;
@@ -27,6 +28,7 @@ use crate::shard::conversation::locate::find_seq;
 use crate::shard::conversation::received::{find_in_group, may_have_copy, search_log};
 use crate::shard::effects::Answer;
 use crate::shard::fact::{Fact, Outcome, References};
+use crate::shard::outbox::Outboxes;
 
 /// For this long after its commit, a message may still be on its way to its author's inbox. That includes a failover.
 const IN_TRANSIT_MS: u64 = 30_000;
@@ -292,7 +294,40 @@ pub(crate) fn mark(shard: &View<'_>, mark: &ThreadMark, changes: &mut Changes) -
     let Some(MsgId(seen)) = newest.first().map(|(key, _)| rows::id_in(key)) else {
         return Ok(());
     };
+    let mut has_risen = false;
     update_mark(shard, &root, reader, changes, |it| {
-        it.seen = it.seen.max(seen)
-    })
+        (has_risen, it.seen) = (seen > it.seen, it.seen.max(seen))
+    })?;
+    if !has_risen || conversation.group().is_none() || !shard.context.rules.copies_thread_marks() {
+        return Ok(());
+    }
+    let copy = Effect::ThreadMark(ThreadMark {
+        seen,
+        ..mark.clone()
+    });
+    Outboxes::push_all(shard, vec![(shard.shard_of(reader.key()), copy)], changes)
+}
+
+/// Stores the mark of a group's thread in the reader's inbox, where it prevents notifications.
+pub(crate) fn copy_mark(shard: &View<'_>, mark: &ThreadMark, changes: &mut Changes) -> Stepped<()> {
+    let reader = UserId(mark.user);
+    let root = Target::new(
+        Log::Inbox(reader.key()),
+        ConversationId(mark.conversation),
+        MsgId(mark.root),
+    );
+    if shard
+        .load::<keys::Head>(&keys::head(reader.key()))?
+        .is_some_and(|it| it.push)
+    {
+        let seen = mark.seen;
+        changes.put(
+            rows::mark(&root, reader),
+            &Mark {
+                seen,
+                ..Mark::default()
+            },
+        );
+    }
+    Ok(())
 }

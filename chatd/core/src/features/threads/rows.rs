@@ -6,6 +6,7 @@ use prost::Message;
 use crate::replication::store::{Direction, Key, Range};
 use crate::rpc::unread::Position;
 use crate::schema::rows::log::{Log, Target};
+pub(super) use crate::schema::rows::thread_mark::{Mark, mark};
 use crate::schema::rows::{family, keys};
 
 /// A list of postings about the replies to one root.
@@ -99,21 +100,4 @@ impl Followed {
 /// The id in the key of a thread or of a posting.
 pub(super) fn id_in(key: &Key) -> MsgId {
     MsgId(key.number(8).cast_signed())
-}
-
-/// A user's [`Mark`] in a thread.
-pub(super) fn mark(root: &Target, user: UserId) -> Key {
-    let key = root.reactions_key(user);
-    Key::new(key.inbox, family::THREAD_MARK, key.sub())
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(super) struct Mark {
-    #[prost(int64, tag = "1")]
-    pub(super) seen: i64,
-    #[prost(bool, tag = "2")]
-    pub(super) takes_part: bool,
-    /// If a new account marks a reply from before the erasure of its name, the id of that erasure. Otherwise 0.
-    #[prost(uint64, tag = "3")]
-    pub(super) erasure: u64,
 }

@@ -58,6 +58,7 @@ codec_enum!(Query {
     244 = Unlisted,
     247 = Reactions { group, msg_id, after },
     242 = Reports { app, from, limit },
+    248 = ExpiredBefore,
     3 = Queues,
     180 = Media(query),
     4 = Due { queue, limit },
@@ -68,6 +69,7 @@ codec_enum!(MediaQuery {
     1 = File { user, id },
     2 = List { user, after },
     3 = Due,
+    4 = UsedUntil(ms),
 });
 
 codec_protobuf!(MediaChange, MediaRows,);
@@ -81,6 +83,7 @@ codec_enum!(service::erasure::Query {
     6 = Successor { group, user },
     7 = Inbox { user, after },
     8 = Written { group, user, after },
+    16 = Reacted { group, user, after },
     15 = Imported { shard, app, user, from },
 });
 

@@ -57,6 +57,15 @@ pub enum Query {
         /// The last message id of the previous page, or 0.
         after: u64,
     },
+    /// At a channel's home: some `events` with the reactions of a user, and `next`, whose `seq` is a message id.
+    Reacted {
+        /// The channel.
+        group: GroupId,
+        /// The user.
+        user: UserId,
+        /// The last message that the previous page has examined, or 0.
+        after: u64,
+    },
     /// At a data shard: some imported `events` that a user wrote without being a member, and `next`.
     Imported {
         /// The shard whose groups are searched.

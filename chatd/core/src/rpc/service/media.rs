@@ -14,7 +14,7 @@ pub const MAX_UPLOADS: u32 = 256;
 /// A read of the rows of files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MediaQuery {
-    /// One file if it exists, and the user's usage.
+    /// The files with an id, of which all but the last are displaced, and the user's usage.
     File {
         /// The file's user.
         user: u64,
@@ -30,6 +30,8 @@ pub enum MediaQuery {
     },
     /// A page of the shard's files whose removal is due, oldest first.
     Due,
+    /// A page of the shard's files whose last use is not after this time, oldest first. It needs feature level 6.
+    UsedUntil(u64),
 }
 
 /// The reply to a read or a change of files.
@@ -61,6 +63,17 @@ pub struct MediaUsage {
 }
 
 impl MediaUsage {
+    /// The usage without the files that only reports keep, unless those exceed a further quota.
+    #[must_use]
+    pub fn as_shown(self, quota_bytes: u64) -> Self {
+        let hidden = self.withdrawn_bytes.min(quota_bytes);
+        Self {
+            bytes: self.bytes.saturating_sub(hidden),
+            withdrawn_bytes: self.withdrawn_bytes - hidden,
+            ..self
+        }
+    }
+
     /// Checks that one more upload fits.
     ///
     /// # Errors

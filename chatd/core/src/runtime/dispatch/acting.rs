@@ -73,6 +73,9 @@ impl<'a> Actor<'a> {
             None,
         )?;
         op.by_server = true;
+        op.action.withdraws = op.action.verb() == crate::schema::rows::action::Verb::Unreact
+            && operations::request::is_text(&op.action.emoji)
+            && self.level.has(Feature::Backend);
         let shard = operation::route(self.map, &op);
         let op = Box::new(op);
         let request = Request::Operation { origin, op, body };
@@ -159,6 +162,18 @@ impl<'a> Actor<'a> {
         salt: [u8; 16],
     ) -> Result<ToShard, Refusal> {
         let op = groups::request::group_op(frame, &self.identity, self.limits)?;
+        self.to_home(op, origin, salt)
+    }
+
+    /// Like `group_op`, for a change that an erasure makes. It does not end the import of its group.
+    pub fn erasure_op(
+        &self,
+        frame: Body,
+        origin: Origin,
+        salt: [u8; 16],
+    ) -> Result<ToShard, Refusal> {
+        let mut op = groups::request::group_op(frame, &self.identity, self.limits)?;
+        op.follows_import = self.level.has(Feature::Backend);
         self.to_home(op, origin, salt)
     }
 

@@ -1,13 +1,17 @@
 //! Passes the facts of a command that was just applied to the features that react to them. Those can still
 //! refuse the command.
 
+use crate::features::media::apply::lifetime;
 use crate::features::{mentions, pins, queues, threads};
 use crate::schema::command::Command;
+use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::command::outbox::Effect;
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::fact::{Change, Fact, Outcome, References};
+use crate::shard::outbox::Outboxes;
 
-/// Writes the rows of threads, pins and mentions, and queues webhooks and notifications.
+/// Writes the rows of threads, pins, mentions and files, and queues webhooks and notifications.
 pub(crate) fn react_to_facts(
     shard: &View<'_>,
     command: &Command,
@@ -15,14 +19,55 @@ pub(crate) fn react_to_facts(
 ) -> Stepped<()> {
     // The facts of one command are the same change in different logs.
     let first = changes.facts.first();
-    let references = first
+    let mut references = first
         .and_then(|it| References::decode_body(it.change, shard.context.body))
         .unwrap_or_default();
+    let blockers = match command {
+        Command::Send(send) => &send.blockers[..],
+        Command::Operation(op) => &op.blockers,
+        _ => &[],
+    };
+    references.mentions.retain(|it| !blockers.contains(it));
+    // Only the commands of a channel have entries here, and they have written no outbox.
+    let mut entries = Vec::new();
     for at in 0..changes.facts.len() {
         let fact = changes.facts[at];
         index_fact(shard, command, &fact, &references, changes)?;
+        if references.file_urls().next().is_some() {
+            entries.extend(lifetime::bind_message(shard, &fact, &references, changes)?);
+        }
+    }
+    if let Command::Send(send) = command {
+        entries.extend(queues::apply::mention::entries(
+            shard,
+            send,
+            &references,
+            changes,
+        )?);
+    }
+    if !entries.is_empty() {
+        Outboxes::push_all(shard, entries, changes)?;
+    }
+    if let Some(url) = new_picture(command) {
+        lifetime::keep(shard, url, changes)?;
     }
     queues::apply::notify::queue_events(shard, command, &references, changes)
+}
+
+/// The picture of a user or a group that a command sets.
+fn new_picture(command: &Command) -> Option<&str> {
+    match command {
+        Command::Account(Account {
+            change: Some(AccountChange::Profile(it) | AccountChange::CheckedProfile(it)),
+            ..
+        }) => it.avatar_url.as_deref(),
+        Command::Deliver(deliver) => match deliver.effect.as_ref()?.effect.as_ref()? {
+            Effect::GroupChange(it) => str::from_utf8(&it.avatar.as_ref()?.url).ok(),
+            _ => None,
+        },
+        Command::GroupOp(op) => op.avatar_url(),
+        _ => None,
+    }
 }
 
 fn index_fact(

@@ -135,6 +135,7 @@ fn serve(ex: &mut Exchange<'_>, frame: Body) -> Served {
         | Body::UnreadTotal(_)
         | Body::UnreadThreadsPage(_)
         | Body::ReactionsPage(_)
+        | Body::Signal(_)
         | Body::Done(_) => ex
             .session
             .unexpected("only servers send such a frame", ex.out),

@@ -60,8 +60,15 @@ pub(crate) fn apply_entry(
         Some(Effect::DeviceList(list)) => mls::apply::members::list_arrives(shard, list, changes),
         Some(Effect::NameTaken(name)) => erased_names::record_account(shard, name, changes),
         Some(Effect::FileReport(it)) => media::apply::count_report(shard, it, changes),
+        Some(Effect::FileUse(it)) => media::apply::lifetime::bind(shard, it, changes),
+        Some(Effect::ThreadMark(it)) => {
+            crate::features::threads::apply::copy_mark(shard, it, changes)
+        }
         Some(Effect::Policy(policy)) => permissions::apply::store(shard, policy, changes),
-        Some(Effect::GroupDeleted(it)) => groups::apply::deletion::hide_events(shard, it, changes),
+        Some(Effect::GroupDeleted(it)) => {
+            media::apply::lifetime::release(shard, it.group, it.through, changes)?;
+            groups::apply::deletion::hide_events(shard, it, changes)
+        }
         Some(Effect::Block(block)) => {
             blocks::apply::mirror(block, changes);
             Ok(())

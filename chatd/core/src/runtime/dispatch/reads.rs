@@ -323,6 +323,9 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::Settings => Ok(Reply::Settings(Box::new(
             settings::current(store)?.unwrap_or_default(),
         ))),
+        Query::ExpiredBefore => Ok(Reply::Count(
+            crate::schema::rows::progress::progress(store)?.ids_before_ms,
+        )),
         Query::Queues => queues::read::queues(store),
         Query::DeadLetters {
             queue,

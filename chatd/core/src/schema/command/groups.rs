@@ -87,6 +87,9 @@ pub struct GroupOp {
     /// The session's refusal. Such an operation has no body.
     #[prost(message, optional, boxed, tag = "77")]
     pub veto: Option<Box<Veto>>,
+    /// The change gets an imported id if the group's newest event has one. It needs feature level 6.
+    #[prost(bool, tag = "90")]
+    pub follows_import: bool,
 }
 
 /// An outbox entry that delivers a group message to the members in the destination shard.
@@ -251,6 +254,7 @@ impl GroupOp {
                 || self.deletes_earlier_names()
                 || self.permissions.is_some_and(|it| it.moderate != 0))
             .then_some(Feature::PublicTexts),
+            self.follows_import.then_some(Feature::Backend),
         ]
         .into_iter()
         .flatten()
@@ -279,5 +283,5 @@ pub struct GroupData {
 /// once the group has an event that was not imported.
 pub(crate) fn imported_id_of(op: &GroupOp, head: &GroupHead) -> Option<MsgId> {
     let id = MsgId(op.imported_id.max(head.msg_id + 1));
-    (op.imported_id != 0 && id.is_imported()).then_some(id)
+    ((op.imported_id != 0 || op.follows_import) && id.is_imported()).then_some(id)
 }

@@ -4,6 +4,9 @@
 use bytes::Bytes;
 use chat_proto::media::Address;
 
+/// The `used_ms` of a file whose group was deleted. It precedes every cutoff.
+pub const ENDED_MS: u64 = 1;
+
 /// A file of a user, as its row stores it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct MediaFile {
@@ -43,6 +46,18 @@ pub struct MediaFile {
     /// Its user has deleted the file, which is stored only for those reports.
     #[prost(bool, tag = "12")]
     pub is_withdrawn: bool,
+    /// The file can end with its messages. It is false for a picture of a user or a group, and before feature level 6.
+    #[prost(bool, tag = "13")]
+    pub may_expire: bool,
+    /// When its user has last sent the file, in ms since 1970, or 0 if it does not end with a message.
+    #[prost(uint64, tag = "14")]
+    pub used_ms: u64,
+    /// The group with whose deletion the file ends, or 0.
+    #[prost(fixed64, tag = "15")]
+    pub group: u64,
+    /// The file is withdrawn and a later upload has its id, so the key of its row includes the secret.
+    #[prost(bool, tag = "16")]
+    pub is_displaced: bool,
 }
 
 impl MediaFile {
@@ -88,7 +103,7 @@ pub struct MediaChange {
     #[prost(bytes = "bytes", tag = "3")]
     pub secret: Bytes,
     /// The change to make.
-    #[prost(oneof = "MediaStep", tags = "4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "MediaStep", tags = "4, 5, 6, 7, 8, 9, 10")]
     pub step: Option<MediaStep>,
 }
 
@@ -113,6 +128,9 @@ pub enum MediaStep {
     /// Begins the removal as soon as no report names the file. It needs feature level 5.
     #[prost(message, tag = "9")]
     Withdraw(()),
+    /// Like `Withdraw`, if this is still the file's `used_ms`. It needs feature level 6.
+    #[prost(uint64, tag = "10")]
+    WithdrawUnused(u64),
 }
 
 /// A new upload, with the limits of the node that proposes it.
@@ -136,6 +154,9 @@ pub struct MediaReservation {
     /// The time for finishing the upload.
     #[prost(uint64, tag = "6")]
     pub timeout_ms: u64,
+    /// The conversation for which the client uploads the file, or 0. It needs feature level 6.
+    #[prost(fixed64, tag = "7")]
+    pub conversation: u64,
 }
 
 /// The last address in a URL's path. Browsers also follow a URL with spaces around it, with tabs and line ends
@@ -155,6 +176,17 @@ pub fn find_last_address(url: &str) -> Option<Address> {
     let (_, rest) = url.rsplit_once(chat_proto::media::PATH)?;
     let mut parts = rest.split(|it: char| !it.is_ascii_alphanumeric());
     parts.next()?.parse().ok()
+}
+
+/// An outbox entry that tells a user's shard that a message in a channel has some of that user's files.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct FileUse {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) addresses: Vec<String>,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) conversation: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) used_ms: u64,
 }
 
 /// An outbox entry that tells a file's shard that a report names the file, or no longer does.

@@ -59,6 +59,9 @@ pub struct Send {
     /// The body names a thread.
     #[prost(bool, tag = "73")]
     pub is_in_thread: bool,
+    /// The mentioned users who block the sender, whose mentions do not count. It needs feature level 6.
+    #[prost(fixed64, repeated, tag = "90")]
+    pub blockers: Vec<u64>,
 }
 
 impl Send {
@@ -66,7 +69,9 @@ impl Send {
     pub(crate) fn feature(&self) -> Option<Feature> {
         let permissions = self.by_server.then_some(Feature::Permissions);
         let moderation = self.is_checked.then_some(Feature::Moderation);
-        moderation
+        (!self.blockers.is_empty())
+            .then_some(Feature::Backend)
+            .or(moderation)
             .or(self.is_in_thread.then_some(Feature::Threads))
             .or(permissions)
             .or(self.epoch.map(|_| Feature::Encryption))

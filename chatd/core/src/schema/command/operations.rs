@@ -50,6 +50,9 @@ pub struct Operation {
     /// Neither user's shard has found the target of this deletion, so the peer's may assume that it has expired.
     #[prost(bool, tag = "83")]
     pub is_expired: bool,
+    /// The users whom an edit mentions and who block the actor. It needs feature level 6.
+    #[prost(fixed64, repeated, tag = "90")]
+    pub blockers: Vec<u64>,
 }
 
 impl Operation {
@@ -70,7 +73,9 @@ impl Operation {
 
     /// The newest feature that the command needs.
     pub(crate) fn feature(&self) -> Feature {
-        if self.is_text {
+        if self.action.withdraws || !self.blockers.is_empty() {
+            Feature::Backend
+        } else if self.is_text {
             Feature::PublicTexts
         } else if self.is_local {
             Feature::OwnCopies

@@ -60,6 +60,8 @@ impl Deliver {
             | Effect::NameTaken(_)
             | Effect::Policy(_)
             | Effect::FileReport(_)
+            | Effect::FileUse(_)
+            | Effect::ThreadMark(_)
             | Effect::GroupDeleted(_)
             | Effect::Block(_) => None,
         }
@@ -72,7 +74,7 @@ pub struct OutboxEffect {
     /// The kind of the entry.
     #[prost(
         oneof = "Effect",
-        tags = "1, 2, 3, 20, 21, 30, 44, 50, 60, 61, 62, 70, 71, 72"
+        tags = "1, 2, 3, 20, 21, 30, 44, 50, 60, 61, 62, 70, 71, 72, 90, 91"
     )]
     pub effect: Option<Effect>,
 }
@@ -122,6 +124,12 @@ pub enum Effect {
     /// A report names a file of the destination, or is resolved.
     #[prost(message, tag = "72")]
     FileReport(FileReport),
+    /// A channel's message has files of a user of the destination.
+    #[prost(message, tag = "90")]
+    FileUse(super::media::FileUse),
+    /// A user of the destination has read a thread of a group.
+    #[prost(message, tag = "91")]
+    ThreadMark(super::threads::ThreadMark),
 }
 
 impl Effect {
@@ -138,6 +146,8 @@ impl Effect {
             | Self::NameTaken(_)
             | Self::Policy(_)
             | Self::FileReport(_)
+            | Self::FileUse(_)
+            | Self::ThreadMark(_)
             | Self::GroupDeleted(_)
             | Self::TokenClaim(_)
             | Self::TokenRelease(_)

@@ -182,6 +182,9 @@ pub struct Mention {
     /// The sender's name.
     #[prost(string, tag = "5")]
     pub sender_name: String,
+    /// The root of the message's thread, or 0. It needs feature level 6.
+    #[prost(int64, tag = "6")]
+    pub thread: i64,
 }
 
 /// A device's subscription of a push token. It is an outbox entry, and the row of the token's owner.

@@ -49,4 +49,7 @@ pub struct Action {
     /// The actor's name.
     #[prost(string, tag = "5")]
     pub actor_name: String,
+    /// The backend removes a reaction that is a text, which its events then lose. It needs feature level 6.
+    #[prost(bool, tag = "6")]
+    pub withdraws: bool,
 }

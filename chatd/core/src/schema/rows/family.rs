@@ -66,8 +66,9 @@ families! {
     13 DATUM_VERSION: User, Some(Accounts), Never, [WithInbox], As("account_data"), WithOwner;
     /// `group u64`. joined_seq, joined_id, sees_earlier and the inbox_seq of the join to a channel.
     14 MEMBERSHIP: User, Some(Channels), Never, [WithInbox], As("group"), WithOwner;
-    /// `id u64`. The secret, size, type, name, multipart id, created_ms, state, due_ms, reports and
-    /// is_withdrawn of an uploaded file.
+    /// `id u64`. The secret, size, type, name, multipart id, created_ms, state, due_ms, reports,
+    /// is_withdrawn, may_expire, used_ms and group of an uploaded file. If a later upload takes the id of a withdrawn
+    /// file, the secret follows that file's id in the key.
     15 FILE: User, Some(Media), Never, [WithInbox], As("file"), WithOwner;
     /// No sub-key. The bytes, files, unfinished uploads and withdrawn bytes. A user without files has no row.
     16 MEDIA_USAGE: User, Some(Media), Never, [WithInbox], Internal, WithOwner;
@@ -98,8 +99,8 @@ families! {
     /// `conversation u64 · msg_id u64`. as_of_seq, edit_seq, edit_id, deleted, hidden, blocked, counted_at,
     /// dropped_edit_id and a count for each emoji.
     48 OVERLAY: UserOrGroup, Some(Edits), WithRun, [WithInbox, Masked(Mask::Counts), Keeps("the counts of a message with over 1,000 reactions")], As("event"), WithOwner;
-    /// `conversation u64 · msg_id u64 · user u64`. That user's emoji and latest erasure. The export omits
-    /// reactions to channel messages that were not imported.
+    /// `conversation u64 · msg_id u64 · user u64`. That user's emoji and latest erasure, and digests of the
+    /// texts that the backend has removed.
     49 REACTIONS: UserOrGroup, Some(Edits), WithRun, [WithInbox, Masked(Mask::Reactions), Keeps("the id, in other logs")], As("event"), WithOwner;
     /// `group_seq u64 · user u64` of a member who left then, and still gets deletions. joined_seq.
     50 DEPARTURE: Group, Some(Edits), WithRun, [Keeps("the id")], Internal, WithOwner;
@@ -188,7 +189,8 @@ families! {
     133 API_KEY: Shard, Some(ServerApi), Never, [NotPersonal], Internal, SystemOnly;
     /// `id u64`. app, name, URL, secret, event types and retry_ms. Only shard 0 has it.
     134 ENDPOINT: Shard, Some(Webhooks), Never, [NotPersonal], Internal, SystemOnly;
-    /// `due_ms u64 · user u64 · id u64`. The user and the id of a file that is being uploaded or deleted.
+    /// `list u64 · user u64 · id u64`. The user and the id of a file. The list is the due_ms of a file that is being
+    /// uploaded or deleted. For a file that ends with its messages, it is 2^62 plus used_ms, and in a second row its group.
     135 MEDIA_REMOVAL: Shard, Some(Media), Never, [Drained], Internal, ById(8);
     /// `hash of the app u64`. app, version, mode, pause_ms, weights, squared gradients, sends, sums of
     /// reciprocal ranks and the ids of the last changes. Only shard 0 has it.

@@ -59,6 +59,9 @@ pub(crate) struct Reactions {
     /// If a new account reacts to a message from before the erasure of its name, the id of that erasure. Otherwise 0.
     #[prost(uint64, tag = "2")]
     pub(crate) erasure: u64,
+    /// The digests of the texts that the backend has removed, and that the user has not added again.
+    #[prost(fixed32, repeated, tag = "3")]
+    pub(crate) withdrawn: Vec<u32>,
 }
 
 impl Overlay {

@@ -76,6 +76,9 @@ pub struct QueuedEvent {
     /// How often the shards had doubled when it was queued.
     #[prost(uint32, tag = "16")]
     pub doublings: u32,
+    /// For a mention in a channel, the root of the message's thread, or 0.
+    #[prost(int64, tag = "17")]
+    pub thread: i64,
 }
 
 /// A device with its push subscription.

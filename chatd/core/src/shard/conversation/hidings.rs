@@ -3,6 +3,8 @@
 //! The user's inbox records that too, but it may expire the record while the home still has the message. The home
 //! therefore names these users in each operation on the message.
 
+use crate::schema::rows::{action::Verb, family, group::Member};
+use chat_proto::event::Header;
 use chat_proto::ids::{GroupId, MsgId, UserId, mix64};
 
 use crate::replication::store::Key;
@@ -13,8 +15,8 @@ use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 
-/// The most users that an operation names, with 8 bytes each. Further ones rely on the record in their inbox.
-const MAX_HIDERS: usize = 128;
+/// The most users that one copy of an operation names, with 8 bytes each.
+pub(crate) const MAX_HIDERS: usize = 128;
 
 /// A posting in the list of those who have hidden a message.
 fn hider_key(group: GroupId, msg_id: MsgId, user: u64) -> Key {
@@ -46,8 +48,45 @@ pub(crate) fn record(
     Ok(())
 }
 
-/// The users whose current accounts have hidden a message.
-pub(crate) fn read_hiders(shard: &View<'_>, group: GroupId, msg_id: MsgId) -> Stepped<Vec<u64>> {
+/// The users whom an operation names. An edit names all who have joined after the message and have hidden it. An inbox
+/// that has the message keeps its record for longer than the message, and none loses a record without retention.
+pub(crate) fn read_for(
+    shard: &View<'_>,
+    verb: Verb,
+    row: &Group,
+    message: &Header,
+    newest_seq: u64,
+) -> Stepped<Vec<u64>> {
+    let group = GroupId(row.group);
+    let mut users = read_hiders(shard, group, message.msg_id)?;
+    let has_retention = shard
+        .settings()
+        .is_some_and(|it| it.retention_age_ms | it.retention_bytes != 0);
+    let names_all = verb == Verb::Edit && shard.context.rules.names_all_hiders();
+    if !names_all || newest_seq == message.group_seq || !has_retention {
+        return Ok(users);
+    }
+    let members = keys::all(group.key(), family::MEMBER, &[], row.members as usize);
+    for (key, row) in shard.range(&members)? {
+        let member: Member = keys::decode(&key, &row)?;
+        if member.sees_earlier
+            && member.joined_seq > message.group_seq
+            && !users.contains(&member.user)
+            && shard.has(&hiding_key(
+                shard,
+                group,
+                UserId(member.user),
+                message.msg_id,
+            )?)?
+        {
+            users.push(member.user);
+        }
+    }
+    Ok(users)
+}
+
+/// The first users whose current accounts have hidden a message since feature level 5.
+fn read_hiders(shard: &View<'_>, group: GroupId, msg_id: MsgId) -> Stepped<Vec<u64>> {
     if !shard.context.rules.names_hiders() {
         return Ok(Vec::new());
     }

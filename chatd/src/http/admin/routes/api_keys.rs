@@ -21,7 +21,7 @@ use crate::http::admin::error::ApiError;
 use crate::http::admin::state::Admin;
 use crate::http::api_key;
 use crate::shards::caller::Caller;
-use crate::telemetry::logging::audit::Detail;
+use crate::telemetry::logging::audit::Notes;
 
 /// Lists the keys of the server API, without their secrets.
 #[utoipa::path(get, path = "/v1/api-keys", responses(
@@ -47,7 +47,7 @@ pub(super) async fn list_api_keys(
 pub(super) async fn create_api_key(
     State(admin): State<Arc<Admin>>,
     body: Bytes,
-) -> Result<(Extension<Detail>, Json<ApiKey>), ApiError> {
+) -> Result<(Extension<Notes>, Json<ApiKey>), ApiError> {
     let ApiKeyRequest { app, name, scopes } = parse(&body).map_err(invalid)?;
     let (id, text) = api_key::generate();
     let key = command::queues::ApiKey {
@@ -62,7 +62,11 @@ pub(super) async fn create_api_key(
     let mut key = stored.into_iter().next().unwrap_or_default();
     tracing::info!(id = key.id, app = key.app, scopes = ?key.scopes, "an API key was created");
     key.key = Some(text);
-    Ok((Extension(Detail("id", key.id.clone().into())), Json(key)))
+    let notes = Notes::default();
+    notes.add("id", &key.id);
+    notes.add("app", &key.app);
+    notes.add("scopes", &key.scopes);
+    Ok((Extension(notes), Json(key)))
 }
 
 /// Revokes a key. Every node that reaches shard 0 refuses it within a second.

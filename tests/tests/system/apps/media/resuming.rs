@@ -18,6 +18,7 @@ async fn rest(client: &Client, id: u64, size_bytes: usize) -> Result<MediaPart> 
         mime_type: "video/mp4".into(),
         name: String::new(),
         resumable: true,
+        conversation: 0,
     };
     let Body::MediaUpload(mut upload) = internal::ask(client, Body::MediaCreate(create)).await?
     else {

@@ -209,6 +209,7 @@ fn media() -> Vec<(&'static str, Body)> {
         mime_type: "image/png".into(),
         name: "view.png".into(),
         resumable: false,
+        conversation: 0,
     };
     let file = frame::MediaFile {
         id,
@@ -263,6 +264,7 @@ fn push_and_channels() -> Vec<(&'static str, Body)> {
     let native = frame::NativePush {
         provider: "apns".into(),
         token: "0a1b2c".into(),
+        credentials: String::new(),
     };
     let from = Some(frame::history_get::From::AfterSeq(4));
     vec![

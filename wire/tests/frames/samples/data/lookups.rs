@@ -71,6 +71,15 @@ pub(super) fn all() -> Vec<(&'static str, Frame)> {
                 more: true,
             }),
         ),
+        (
+            "signal",
+            Body::Signal(frame::Signal {
+                conversation: alice(),
+                user: alice(),
+                r#type: "stream".into(),
+                data: r#"{"id":"a1","offset":0,"text":"The"}"#.into(),
+            }),
+        ),
     ];
     bodies
         .map(|(name, body)| (name, Frame::new(47, body)))

@@ -87,7 +87,7 @@ const EXEMPT: [(&str, &str); 5] = [
     (
         "the server writes them, or copies them from the fields above",
         "Welcome Goaway Error SystemText Event Conversation Member GroupState GroupChange Reacted Reaction \
-         Reactor Profile Sanction SearchPage MediaPart MediaFile Floor next",
+         Reactor Profile Sanction SearchPage MediaPart MediaFile Floor Signal next",
     ),
     (
         "no other user reads them",

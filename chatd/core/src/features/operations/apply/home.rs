@@ -90,6 +90,9 @@ pub(crate) fn commit(
     let stored = load_overlay(shard, &target)?;
     let mut overlay = stored.clone().unwrap_or_default();
     check_action(&overlay, &op.action)?;
+    if verb == Verb::React && !op.by_server && shard.context.rules.limits_own_reactions() {
+        super::overlay::check_own_reactions(shard, &target, &op.action)?;
+    }
     let fact = |it: Committed, outcome| Fact::of_operation(&op.action, it.msg_id, target, outcome);
     if row.channel {
         changes.effects.reach.members = u32::try_from(row.shards.len() / 2).unwrap_or(u32::MAX);
@@ -123,7 +126,7 @@ pub(crate) fn commit(
     record_edit(&mut overlay, shard, &target, &op.action, id, changes);
     changes.record(fact(committed, Outcome::Logged));
     let copy = OperationCopy {
-        hidden_by: hidings::read_hiders(shard, group, msg_id)?,
+        hidden_by: hidings::read_for(shard, verb, row, &message, head.seq)?,
         ..OperationCopy::new(op, group.0, author, committed.msg_id)
     };
     keep_edit(shard, &target, &copy, message.group_seq, changes)?;
@@ -302,12 +305,18 @@ fn fan_out(
     }
     for (to, former) in entries {
         let is_there = |user: &u64| shard.shard_of(UserId(*user).key()) == to;
-        let effect = Effect::Operation(OperationCopy {
-            former: former.to_vec(),
-            hidden_by: copy.hidden_by.iter().copied().filter(is_there).collect(),
-            ..copy.clone()
-        });
-        outboxes.push(shard.context.shard, to, effect, body, changes)?;
+        let hiders = Vec::from_iter(copy.hidden_by.iter().copied().filter(is_there));
+        let (named, others) = hiders.split_at(hiders.len().min(hidings::MAX_HIDERS));
+        // An entry of their own restores the record of the others before the entry for all members arrives.
+        let early = others.chunks(hidings::MAX_HIDERS).map(|it| (it, it));
+        for (former, hidden_by) in early.chain([(former, named)]) {
+            let effect = Effect::Operation(OperationCopy {
+                former: former.to_vec(),
+                hidden_by: hidden_by.to_vec(),
+                ..copy.clone()
+            });
+            outboxes.push(shard.context.shard, to, effect, body, changes)?;
+        }
     }
     outboxes.finish(changes);
     Ok(())

@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use chat_proto::{limits::OWN_REACTIONS, overlay::reaction_digest};
+
 use chat_proto::{
     error::Code,
     ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId, UserId},
@@ -18,6 +20,30 @@ use crate::schema::rows::overlay::{Count, Overlay, Reactions};
 use crate::schema::view::{Stepped, View, refuse};
 use crate::shard::changes::Changes;
 use crate::shard::purge;
+
+/// The most removed texts that one user's row remembers.
+const MAX_WITHDRAWN: usize = 128;
+
+/// Refuses a further reaction of a user who has the most that one user may have.
+pub(super) fn check_own_reactions(
+    shard: &View<'_>,
+    target: &Target,
+    action: &Action,
+) -> Stepped<()> {
+    let actor = UserId(action.actor);
+    let own: Reactions = shard
+        .load(&target.reactions_key(actor))?
+        .unwrap_or_default();
+    if own.emoji.len() >= OWN_REACTIONS
+        && !own.emoji.contains(&action.emoji)
+        && !are_erased(shard, actor, target.msg_id, &own)?
+    {
+        let full =
+            format!("a user has at most {OWN_REACTIONS} reactions to a message: remove one first");
+        return refuse(Code::LimitExceeded, full);
+    }
+    Ok(())
+}
 
 /// Reads a message's overlay without the reactions of erased users, which a rewrite may have removed.
 pub(super) fn load_overlay(shard: &View<'_>, target: &Target) -> Stepped<Option<Overlay>> {
@@ -81,6 +107,9 @@ pub(super) fn fold_action(
             if !react(overlay, shard, target, action, changes)? {
                 return Ok(false);
             }
+            if action.withdraws {
+                purge::schedule_texts(shard, find_reaction_ids(shard, target)?, changes)?;
+            }
         }
     }
     let is_replaced = action.verb() == Verb::Edit && shard.context.rules.has_privacy();
@@ -128,8 +157,8 @@ fn react(
             return Ok(false);
         }
         own = Reactions {
-            emoji: Vec::new(),
             erasure: account.erasure,
+            ..Reactions::default()
         };
     }
     let adds = action.verb() == Verb::React;
@@ -150,6 +179,12 @@ fn react(
         own.emoji.push(emoji.clone());
     } else {
         own.emoji.retain(|other| other != emoji);
+    }
+    let digest = reaction_digest(emoji);
+    own.withdrawn.retain(|it| *it != digest);
+    if action.withdraws {
+        own.withdrawn.insert(0, digest);
+        own.withdrawn.truncate(MAX_WITHDRAWN);
     }
     changes.put(key, &own);
     Ok(true)

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_proto::ids::{GroupId, UserId};
+use chat_proto::ids::{GroupId, ShardId, UserId};
 
 use super::Queue;
 use crate::access::relations;
@@ -16,18 +16,17 @@ use crate::schema::settings::subscription::EventKind;
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::fact::{Outcome, References};
-use crate::shard::outbox::Outboxes;
 
 /// The most users in one outbox entry, whose value must stay below 4 KiB.
 const MAX_USERS: usize = 256;
 
-/// Tells the shards of the mentioned members, if the SEND was just appended to a channel.
-pub(crate) fn send(
+/// The outbox entries for the shards of the mentioned members, if the SEND was just appended to a channel.
+pub(crate) fn entries(
     shard: &View<'_>,
     send: &Send,
     references: &References,
-    changes: &mut Changes,
-) -> Stepped<()> {
+    changes: &Changes,
+) -> Stepped<Vec<(ShardId, Effect)>> {
     let posted = changes
         .facts
         .first()
@@ -36,7 +35,7 @@ pub(crate) fn send(
         .map(|it| it.message.msg_id.0)
         .filter(|_| !references.silent && !references.mentions.is_empty())
     else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     let mut by_shard: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for user in references
@@ -59,19 +58,19 @@ pub(crate) fn send(
         msg_id,
         sender: send.sender,
         sender_name: send.sender_name.clone(),
+        thread: references.thread * i64::from(shard.context.rules.copies_thread_marks()),
     };
-    let mut outboxes = Outboxes::read(shard, by_shard.keys().copied())?;
+    let mut entries = Vec::new();
     for (destination, users) in &by_shard {
         for users in users.chunks(MAX_USERS).map(<[u64]>::to_vec) {
             let effect = Effect::Mention(Mention {
                 users,
                 ..mention.clone()
             });
-            outboxes.push(shard.context.shard, *destination, effect, None, changes)?;
+            entries.push((*destination, effect));
         }
     }
-    outboxes.finish(changes);
-    Ok(())
+    Ok(entries)
 }
 
 /// Queues a notification for each mentioned user who has a subscription.
@@ -92,6 +91,7 @@ pub(crate) fn arrive(shard: &View<'_>, mention: &Mention, changes: &mut Changes)
             sender: mention.sender,
             sender_name: mention.sender_name.clone(),
             group: mention.group,
+            thread: mention.thread,
             recipient,
             ..QueuedEvent::default()
         };

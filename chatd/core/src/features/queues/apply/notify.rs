@@ -20,9 +20,6 @@ pub(crate) fn queue_events(
     if webhooks::exist(shard) {
         webhooks::queue_command(shard, command, changes)?;
     }
-    if let Command::Send(send) = command {
-        super::mention::send(shard, send, references, changes)?;
-    }
     if !changes.pushed.is_empty() {
         super::push::enqueue(shard, &references.mentions, changes)?;
     }

@@ -19,6 +19,7 @@ fn phone(token: &str) -> To {
     To::Native(NativePush {
         provider: "fcm".into(),
         token: token.into(),
+        credentials: String::new(),
     })
 }
 

@@ -157,8 +157,9 @@ fn queued_webhooks_lose_deleted_replaced_and_expired_texts_at_once() {
         [before_expiry, has_queued_text(&shards, &bob)]
     });
     assert_eq!(texts[0], [[true; 5]; 2]);
-    assert_eq!(texts[1], [[false, false, true, false, true], [false; 5]]);
-    assert_eq!(texts[2], texts[1]);
+    // The event of the edited message has its current text, if the overlay names the edit.
+    assert_eq!(texts[1], [[false, true, true, false, true], [false; 5]]);
+    assert_eq!(texts[2], [[false, false, true, false, true], [false; 5]]);
 }
 
 #[test]

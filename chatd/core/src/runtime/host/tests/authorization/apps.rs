@@ -56,6 +56,7 @@ pub(super) const TABLE: &[Row] = &[
         ["ok", "ok", "ok", "NOT_FOUND", "NOT_FOUND", "NOT_FOUND"],
     ),
     ("reactions_page", SERVERS),
+    ("signal", SERVERS),
 ];
 
 pub(super) const OF_A_GROUP: &[&str] = &[
@@ -156,6 +157,7 @@ pub(super) fn body(node: &mut Node, kind: &str, group: u64, msg_id: i64) -> Opti
             ..Default::default()
         }),
         "reactions_page" => Body::ReactionsPage(frame::ReactionsPage::default()),
+        "signal" => Body::Signal(frame::Signal::default()),
         _ => return None,
     })
 }
