@@ -93,6 +93,7 @@ struct Node {
     join: Join,
     addresses: Vec<SocketAddr>,
     admin_address: SocketAddr,
+    api_address: Option<SocketAddr>,
     crash_reporter: Arc<CrashReporter>,
     /// Holds the lock on the data directory until the node exits.
     _data: Data,
@@ -113,6 +114,7 @@ async fn serve(settings: &Settings, listens: impl FnOnce(Listening)) -> Result<(
     listens(Listening {
         clients: node.addresses.clone(),
         admin: node.admin_address,
+        api: node.api_address,
         data: settings.data.clone(),
     });
     tokio::spawn(crate::http::admin::clock_jumps::watch(Arc::clone(
@@ -242,8 +244,9 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let shared = shared(settings, &shards, &admin, heartbeat, authenticator, &apps)?;
     shard_startup::spawn_tasks(settings, &admin, &shards, &shared.media)?;
     let backends = spawn_overload(&admin, &admission, &shared, settings);
-    apps.serve(settings, &admin, &shards, &shared, backends)?;
-    let addresses = bound.iter().map(|bound| bound.address).collect();
+    let addresses = Vec::from_iter(bound.iter().map(|bound| bound.address));
+    let api_address = apps.api_address();
+    apps.serve(settings, &admin, &addresses, &shared, backends)?;
     let listener_parts = ListenerParts {
         bound,
         certificate,
@@ -262,6 +265,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         join,
         addresses,
         admin_address,
+        api_address,
         crash_reporter,
         _data: data,
     }))

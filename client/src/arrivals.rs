@@ -75,6 +75,8 @@ pub enum Incoming {
     Presence(frame::Presence),
     /// A user started or stopped typing.
     Typing(frame::Typing),
+    /// The app's backend has sent a signal, such as a piece of a streamed message.
+    Signal(Signal),
     /// A session began: the first, or another after a connection was lost.
     Connected(Connected),
     /// The connection was lost; the client is trying again.
@@ -91,6 +93,20 @@ pub enum Incoming {
     },
     /// The client has ended; nothing follows.
     Closed(ConnectError),
+}
+
+/// Data that the app's backend shows in a conversation. It is never stored, and may be lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Signal {
+    /// The group, or the sender.
+    pub conversation: chat_wire::ids::ConversationId,
+    /// The user in whose name it is sent.
+    pub user: UserId,
+    /// A name that the app has chosen, or `stream`.
+    pub kind: String,
+    /// Its JSON.
+    pub data: String,
 }
 
 /// The details of a newly opened session.

@@ -40,7 +40,7 @@ mod transport;
 pub mod voice;
 mod voice_hub;
 
-pub use arrivals::{Connected, Events, Incoming, TransportKind};
+pub use arrivals::{Connected, Events, Incoming, Signal, TransportKind};
 pub use backoff::Backoff;
 pub use chat_wire::{codec::Encoding, error::Code, frame, ids, overlay};
 pub use client::{

@@ -149,6 +149,7 @@ impl Session {
                 Capability::Moderation,
                 Capability::Threads,
                 Capability::Pins,
+                Capability::Signals,
             ],
             capabilities: Capabilities::default(),
             acked: state.acked.min(state.inbox_seq),

@@ -256,6 +256,12 @@ fn as_json(
         Incoming::Receipt(receipt) => json!({"receipt": output::value(receipt)?}),
         Incoming::Presence(presence) => json!({"presence": output::value(presence)?}),
         Incoming::Typing(typing) => json!({"typing": output::value(typing)?}),
+        Incoming::Signal(it) => json!({"signal": {
+            "conversation": it.conversation.0.to_string(),
+            "user": it.user.to_string(),
+            "type": it.kind,
+            "data": it.data,
+        }}),
         Incoming::Connected(connected) => json!({"connected": {
             "user": connected.user.to_string(),
             "name": connected.name,

@@ -18,7 +18,7 @@ pub(crate) mod digests;
 pub(crate) mod encryption;
 pub(crate) mod hook;
 pub(crate) mod masks;
-pub(crate) mod notification;
+pub mod notification;
 mod overlay;
 mod permissions;
 pub(crate) mod permit;

@@ -30,6 +30,7 @@ pub mod queues;
 pub mod ranking;
 pub mod receipts;
 pub mod search;
+pub(crate) mod support;
 pub mod threads;
 pub(crate) mod unread;
 pub mod voice;

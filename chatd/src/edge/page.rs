@@ -103,18 +103,9 @@ impl Page {
 
 impl File {
     fn new(path: &'static str, body: &'static [u8]) -> Self {
-        let media_type = match path.rsplit('.').next() {
-            Some("html") => "text/html; charset=utf-8",
-            Some("js") => "text/javascript; charset=utf-8",
-            Some("css") => "text/css; charset=utf-8",
-            Some("txt") => "text/plain; charset=utf-8",
-            Some("svg") => "image/svg+xml",
-            Some("json") => "application/json",
-            _ => "application/octet-stream",
-        };
         Self {
             path: if path == "/index.html" { "/" } else { path },
-            media_type,
+            media_type: media_type(path),
             body,
             // The tag is weak, because the plain and the compressed body share it.
             etag: format!("W/\"{}\"", &blake3::hash(body).to_hex()[..16]),
@@ -128,6 +119,18 @@ impl File {
             encoder.write_all(self.body).expect("a Vec takes all bytes");
             encoder.finish().expect("a Vec takes all bytes")
         })
+    }
+}
+
+pub(crate) fn media_type(path: &str) -> &'static str {
+    match path.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("txt") => "text/plain; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        Some("json") => "application/json",
+        _ => "application/octet-stream",
     }
 }
 

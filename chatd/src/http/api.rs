@@ -3,7 +3,9 @@
 
 mod access;
 mod audit;
+mod console;
 mod conversations;
+mod delivery;
 mod directory;
 mod erasures;
 mod error;
@@ -15,6 +17,7 @@ mod input;
 pub(crate) mod keys;
 mod memory;
 mod messages;
+mod moderation;
 mod openapi;
 mod permissions;
 mod pins;
@@ -22,6 +25,7 @@ mod reactions;
 mod reports;
 mod sanctions;
 mod search;
+mod signals;
 mod state;
 mod threads;
 mod users;
@@ -41,6 +45,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::admin::port::{Authenticated, Profile};
 use crate::shards::caller::payer::Payer;
 use crate::telemetry::metrics::Reason;
+pub(crate) use console::Console;
 pub(crate) use state::{Api, MIN_POOL_BYTES, MemoryPools};
 
 /// The bounds of the listener.
@@ -67,7 +72,13 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         .routes(routes!(conversations::list_conversations))
         .routes(routes!(conversations::count_unread))
         .routes(routes!(users::issue_token, users::revoke_tokens))
-        .routes(routes!(users::list_devices))
+        .routes(routes!(delivery::list_devices))
+        .routes(routes!(delivery::explain_delivery))
+        .routes(routes!(moderation::list_group_messages))
+        .routes(routes!(moderation::list_context))
+        .routes(routes!(moderation::resolve_all))
+        .routes(routes!(moderation::delete_recent_messages))
+        .routes(routes!(signals::send_signal))
         .routes(routes!(users::revoke_device))
         .routes(routes!(export::export_user))
         .routes(routes!(erasures::erase_user))
@@ -137,6 +148,7 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
             memory::reserve,
         ))
         .layer(middleware::from_fn(audit::record))
+        .merge(console::routes())
         .route("/healthz", get(async || "ok\n"))
         .route(
             "/server/v1/openapi.json",

@@ -15,6 +15,7 @@ const CHATCTL_ADMIN_PORT: u16 = 7444;
 pub(super) struct Listening {
     pub(super) clients: Vec<SocketAddr>,
     pub(super) admin: SocketAddr,
+    pub(super) api: Option<SocketAddr>,
     pub(super) data: PathBuf,
 }
 
@@ -66,6 +67,9 @@ fn as_text(settings: &Settings, nodes: &[Listening]) {
         };
         lines.push(String::new());
         lines.push(format!("Open the web chat: {scheme}://{address}/"));
+    }
+    if let Some(address) = nodes.first().and_then(|it| it.api).filter(|_| settings.dev) {
+        lines.push(format!("Open the console:  http://{address}/console/"));
     }
     // A closed standard output is no reason to stop.
     drop(std::io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));

@@ -20,7 +20,6 @@ use crate::http::admin::port;
 use crate::http::admin::state::Admin;
 use crate::http::api::{self, Api};
 use crate::settings::Settings;
-use crate::shards::Shards;
 use crate::shards::caller::Caller;
 use crate::shards::caller::backends::Backends;
 use crate::telemetry::metrics::Metrics;
@@ -133,6 +132,11 @@ impl Apps {
         })
     }
 
+    /// The address on which the server API listens.
+    pub(super) fn api_address(&self) -> Option<std::net::SocketAddr> {
+        self.listener.as_ref()?.local_addr().ok()
+    }
+
     /// Reads the files and binds the API's port, so that a port in use is found before recovery.
     pub(super) fn open(settings: &Settings) -> Result<Self> {
         crate::object_storage::media::store::check(settings)?;
@@ -171,12 +175,12 @@ impl Apps {
         self,
         settings: &Settings,
         admin: &Admin,
-        shards: &Shards,
+        clients: &[std::net::SocketAddr],
         shared: &Shared,
         backends: Arc<Backends>,
     ) -> Result<()> {
         let (watchdog, metrics) = (&admin.parts.watchdog, &admin.parts.metrics);
-        let caller = Caller::new(Arc::clone(&admin.parts.sessions), shards.clone());
+        let caller = Caller::new(Arc::clone(&admin.parts.sessions), shared.shards.clone());
         let policy = webhook_policy(settings);
         let push = Client::new(push_policy(settings), self.verifier.clone(), PUSH_TIMEOUT);
         let webhooks = Webhooks {
@@ -253,6 +257,7 @@ impl Apps {
             rate_limiter: AppRateLimiter::new(settings.api.requests_per_second),
             backends,
             keys,
+            console: api::Console::new(settings, clients, shared.media.origins()),
         }));
         tracing::info!(address = %listener.local_addr()?, "the server API listens");
         let head_bytes = settings.admin.http_header_bytes;

@@ -29,6 +29,7 @@ mod shared;
 mod sign_out;
 mod store;
 mod stream;
+mod streamed;
 mod sync;
 mod views;
 
@@ -58,6 +59,7 @@ pub use recovery::RecoveryStatus;
 pub use search::{Search, SearchQuery};
 pub use shared::Status;
 pub use stream::{ByteStream, OutgoingStream};
+pub use streamed::StreamedMessage;
 pub use views::{
     StatusUpdates,
     incoming::IncomingMessages,

@@ -60,6 +60,7 @@ pub(crate) struct Connection {
 pub(crate) struct Signals {
     /// When the indicator of a conversation and a user ends.
     pub(crate) typing: BTreeMap<(u64, u64), Instant>,
+    pub(crate) streams: crate::streamed::Streams,
     pub(crate) presence: HashMap<u64, Presence>,
     /// The members' marks in the groups that are followed.
     pub(crate) receipts: HashMap<u64, BTreeMap<u64, Receipt>>,

@@ -65,6 +65,12 @@ impl Driver {
             } => arrivals.confirm_mark(conversation, seen_up_to),
             Output::Presence(presence) => arrivals.push_signal(Incoming::Presence(presence)),
             Output::Typing(typing) => arrivals.push_signal(Incoming::Typing(typing)),
+            Output::Signal(it) => arrivals.push_signal(Incoming::Signal(crate::arrivals::Signal {
+                conversation: chat_wire::ids::ConversationId(it.conversation),
+                user: chat_wire::ids::UserId(it.user),
+                kind: it.r#type,
+                data: it.data,
+            })),
             Output::Floor(floor) => self.shared.voice.floor(floor),
             Output::Voice(voice) => self.shared.voice.voice(voice),
             Output::TokenExpiring { in_ms } => self.token_expires(Duration::from_millis(in_ms)),

@@ -36,6 +36,7 @@ impl Session {
             Some(Body::Receipt(receipt)) => self.receipt(receipt, out),
             Some(Body::Presence(presence)) => out.push(Output::Presence(presence)),
             Some(Body::Typing(typing)) => out.push(Output::Typing(typing)),
+            Some(Body::Signal(signal)) => out.push(Output::Signal(signal)),
             Some(Body::Voice(voice)) => out.push(Output::Voice(voice)),
             Some(Body::Floor(floor)) => {
                 out.push(Output::Floor(floor.clone()));

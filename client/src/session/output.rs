@@ -30,6 +30,7 @@ pub(crate) enum Output {
     AccountData(frame::AccountDatum),
     Presence(frame::Presence),
     Typing(frame::Typing),
+    Signal(chat_proto::frame::Signal),
     Floor(frame::Floor),
     Voice(frame::Voice),
     TokenExpiring {

@@ -18,6 +18,10 @@ pub const API_SCOPES: [&str; 11] = [
     "users:erase",
 ];
 
+/// The scope for reports, their context, deletions and sanctions. It opens some routes of several [`API_SCOPES`], and
+/// none that sends as a user.
+pub const MODERATION_SCOPE: &str = "moderation";
+
 /// The request to create a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -25,7 +25,7 @@ mod settings;
 mod split;
 mod status;
 
-pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys};
+pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, MODERATION_SCOPE};
 pub use backups::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, BackupStatus,
     BackupVerification, Backups, ClusterRole, PromoteRequest,

@@ -31,6 +31,36 @@ use crate::schema::settings::subscription::EventKind;
 /// The most bytes of a text that a notification carries.
 const PREVIEW_BYTES: usize = 256;
 
+/// Why a device gets no notification of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Silence {
+    /// The user does not have the message.
+    Missing = 0,
+    /// The user has written it.
+    Own = 1,
+    /// It is in a channel, and does not mention the user.
+    Channel = 2,
+    /// It was deleted or erased.
+    Deleted = 3,
+    /// The user has marked it as seen.
+    Seen = 4,
+    /// The user has blocked its sender.
+    Blocked = 5,
+    /// The user has muted its conversation.
+    Muted = 6,
+    /// Its sender has asked for none.
+    Silent = 7,
+    /// The device has no subscription.
+    NotSubscribed = 8,
+    /// The device has acknowledged it.
+    Acknowledged = 9,
+    /// The user is banned.
+    Banned = 10,
+    /// The user's tokens were revoked after the device had subscribed.
+    TokensRevoked = 11,
+}
+
 impl Item {
     /// Whether this event of an endpoint's queue is a `push.needed` that must no longer be delivered.
     #[must_use]
@@ -63,7 +93,7 @@ pub(crate) fn resolve(
     }
     item.event.preview.clear();
     if !targets.is_empty()
-        && let Some(preview) = shown(store, &item.event)?
+        && let Ok(preview) = shown(store, &item.event)?
     {
         item.event.preview = preview;
         match queue {
@@ -82,26 +112,49 @@ fn find_unacknowledged_targets(
     store: &impl ReadRows,
     event: &QueuedEvent,
 ) -> Result<Vec<PushTarget>, Unreadable> {
-    let (inbox, seq) = (UserId(event.recipient).key(), event.inbox_seq);
+    let inbox = UserId(event.recipient).key();
     let owner: Profile = store.load(&keys::profile(inbox))?.unwrap_or_default();
-    let is_banned = owner
-        .ban
-        .is_some_and(|it| sanctions::holds(&it, event.queued_ms));
     let mut targets = Vec::new();
     for (key, row) in store.range(&subscriptions(inbox))? {
         let target: PushTarget = keys::decode(&key, &row)?;
-        let device = store.load::<Device>(&keys::device(inbox, DeviceId(target.device)))?;
-        let is_behind = device.is_some_and(|device| seq == 0 || device.cursor < seq);
-        // Revoking a user's tokens signs all devices out, so they must subscribe again.
-        if is_behind && !is_banned && target.since_ms >= owner.tokens_not_before_ms {
+        if check_target(store, &owner, &target, event)?.is_ok() {
             targets.push(target);
         }
     }
     Ok(targets)
 }
 
-/// The preview, or `None` if the message is read, silent, muted, deleted, erased or from a blocked user.
-fn shown(store: &impl ReadRows, event: &QueuedEvent) -> Result<Option<String>, Unreadable> {
+/// Whether a subscribed device needs a notification.
+pub(crate) fn check_target(
+    store: &impl ReadRows,
+    owner: &Profile,
+    target: &PushTarget,
+    event: &QueuedEvent,
+) -> Result<Result<(), Silence>, Unreadable> {
+    let key = keys::device(UserId(event.recipient).key(), DeviceId(target.device));
+    Ok(match store.load::<Device>(&key)? {
+        None => Err(Silence::NotSubscribed),
+        Some(device) if (1..=device.cursor).contains(&event.inbox_seq) => {
+            Err(Silence::Acknowledged)
+        }
+        _ if owner
+            .ban
+            .as_ref()
+            .is_some_and(|it| sanctions::holds(it, event.queued_ms)) =>
+        {
+            Err(Silence::Banned)
+        }
+        // Revoking a user's tokens signs all devices out, so they must subscribe again.
+        _ if target.since_ms < owner.tokens_not_before_ms => Err(Silence::TokensRevoked),
+        _ => Ok(()),
+    })
+}
+
+/// The preview, or why no device is notified.
+pub(crate) fn shown(
+    store: &impl ReadRows,
+    event: &QueuedEvent,
+) -> Result<Result<String, Silence>, Unreadable> {
     let (user, sender) = (UserId(event.recipient), UserId(event.sender));
     let conversation = ConversationId(if event.group == 0 {
         event.sender
@@ -113,46 +166,50 @@ fn shown(store: &impl ReadRows, event: &QueuedEvent) -> Result<Option<String>, U
         erased(user)?,
         store.load::<Mark>(&marks::mark_key(user.key(), conversation, user))?,
     );
-    let is_muted = is_muted(store, user, conversation)?;
-    if account.is_closed
-        || event.msg_id <= account.inbox_through
-        || mark.is_some_and(|mark| event.msg_id <= mark.seen)
-        || erased(sender)?.hides(event.msg_id)
-        || is_muted && !passes_mute(store, user, conversation)?
-        || relations::has_blocked(store, user, sender)?
-    {
-        return Ok(None);
-    }
     let has_seen_in = |thread| {
         let root = Target::new(Log::Inbox(user.key()), conversation, MsgId(thread));
         let mark = || store.load::<thread_mark::Mark>(&thread_mark::mark(&root, user));
         Ok::<_, Unreadable>(thread != 0 && mark()?.is_some_and(|it| event.msg_id <= it.seen))
     };
-    if has_seen_in(event.thread)? {
-        return Ok(None);
-    }
-    if event.inbox_seq == 0 {
+    let is_muted = is_muted(store, user, conversation)?;
+    if account.is_closed
+        || event.msg_id <= account.inbox_through
+        || erased(sender)?.hides(event.msg_id)
+    {
+        return Ok(Err(Silence::Deleted));
+    } else if mark.is_some_and(|mark| event.msg_id <= mark.seen) || has_seen_in(event.thread)? {
+        return Ok(Err(Silence::Seen));
+    } else if relations::has_blocked(store, user, sender)? {
+        return Ok(Err(Silence::Blocked));
+    } else if is_muted && !passes_mute(store, user, conversation)? {
+        return Ok(Err(Silence::Muted));
+    } else if event.inbox_seq == 0 {
         // A mention has no preview, because only the channel's home knows whether the text is current.
         let membership = channel::membership_key(user, GroupId(event.group));
-        return Ok(store.has(&membership)?.then(String::new));
+        return Ok(store
+            .has(&membership)?
+            .then(String::new)
+            .ok_or(Silence::Missing));
     }
     let key = keys::event(user.key(), event.inbox_seq);
     let Some(row) = store.get(&key)? else {
-        return Ok(None);
+        return Ok(Err(Silence::Missing));
     };
     let reader = Reader::owner(store, user, u64::MAX)?;
     let frame = visible(store, &reader, Stored::new(&key, &row)?)?.to_frame()?;
-    Ok(match frame.what {
-        Some(frame::event::What::Message(message))
-            if !(message.silent
-                || frame.deleted
-                || frame.hidden
-                || has_seen_in(message.thread)?)
-                && (!is_muted || message.mentions.contains(&user.0)) =>
-        {
-            Some(preview(message.content))
-        }
-        _ => None,
+    let Some(frame::event::What::Message(message)) =
+        frame.what.filter(|_| !frame.deleted && !frame.hidden)
+    else {
+        return Ok(Err(Silence::Deleted));
+    };
+    Ok(if message.silent {
+        Err(Silence::Silent)
+    } else if has_seen_in(message.thread)? {
+        Err(Silence::Seen)
+    } else if is_muted && !message.mentions.contains(&user.0) {
+        Err(Silence::Muted)
+    } else {
+        Ok(preview(message.content))
     })
 }
 

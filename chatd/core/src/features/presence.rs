@@ -13,6 +13,7 @@ pub(super) mod apply;
 mod leader;
 pub(crate) mod request;
 mod rows;
+pub(crate) mod signals;
 mod subscriptions;
 pub(crate) mod tracker;
 pub(crate) mod typing;

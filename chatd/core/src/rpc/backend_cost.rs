@@ -1,5 +1,6 @@
 //! The cost of the requests that the server API makes in the name of an app. A write costs what a client pays for it.
 
+use crate::rpc::service::{Call, Reply};
 use chat_proto::{frame::Body, ids::ConversationId, limits::Limits};
 
 use super::cost;
@@ -26,6 +27,8 @@ pub struct Price {
     pub class: Class,
     /// The cost without the deliveries to a group.
     units: u32,
+    /// For a signal, the cost of each user whom it reaches.
+    signal_units: u32,
     body_bytes: usize,
     is_to_group: bool,
 }
@@ -37,7 +40,15 @@ impl Price {
         let description = request.describe();
         let body_bytes = description.content_bytes;
         let adds_unless = |removes| if removes { Class::Removes } else { Class::Adds };
+        let mut signal_units = 0;
         let (class, to, units) = match request {
+            Request::Service { call, .. } => match &**call {
+                Call::Signal { signal, .. } => {
+                    signal_units = cost::signal_copy(signal.data.len());
+                    (Class::Adds, 0, cost::MARK + signal_units)
+                }
+                _ => (Class::Administers, 0, description.units),
+            },
             Request::Send { send, .. } => (Class::Adds, send.to, cost::send(body_bytes)),
             // Such a message only asks whether its group would take it.
             Request::Import { message, .. } if message.previous_id == i64::MAX => {
@@ -65,6 +76,7 @@ impl Price {
         Self {
             class,
             units,
+            signal_units,
             body_bytes: if matches!(request, Request::GroupOp { .. }) {
                 0
             } else {
@@ -102,6 +114,14 @@ impl Price {
             ToSession::Sent { .. } | ToSession::Refused { .. } | ToSession::NotLed(_) => {
                 cost::nothing_done(self.body_bytes)
             }
+            ToSession::Service(reply) => match **reply {
+                Reply::Count(users) => {
+                    let others = u32::try_from(users.saturating_sub(1)).unwrap_or(u32::MAX);
+                    self.units
+                        .saturating_add(others.saturating_mul(self.signal_units))
+                }
+                _ => self.units,
+            },
             _ => self.units,
         }
     }

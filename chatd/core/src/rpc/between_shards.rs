@@ -83,6 +83,8 @@ pub enum ShardPayload {
         /// True if typing begins, and false if it ends.
         on: bool,
     },
+    /// A backend's signal in a group, from its home.
+    Signal(frame::Signal),
     /// A channel's head, from its home.
     ChannelHead(ChannelHead),
     /// Asks a home for the heads of channels, unless they are at these sequence numbers.

@@ -120,6 +120,12 @@ pub(crate) fn group_send(body_bytes: usize, members: u32) -> u32 {
     (SEND + deliveries).saturating_add(size_surcharge(body_bytes).saturating_mul(copies))
 }
 
+/// The cost of one copy of a backend's signal.
+#[must_use]
+pub(crate) fn signal_copy(data_bytes: usize) -> u32 {
+    SIGNAL + u32::try_from(data_bytes / 512).unwrap_or(u32::MAX - SIGNAL)
+}
+
 /// The surcharge for an MLS commit, whose body is stored once in each shard with members.
 #[must_use]
 pub(crate) fn handshake(body_bytes: usize, members: u32) -> u32 {

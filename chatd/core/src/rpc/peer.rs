@@ -165,6 +165,7 @@ impl ToNode {
                 | ShardPayload::SplitReport(_)
                 | ShardPayload::ReplicaReady { .. } => 9,
                 ShardPayload::ReplicaCapacity(_)
+                | ShardPayload::Signal(_)
                 | ShardPayload::SplitThrottle
                 | ShardPayload::Size(_)
                 | ShardPayload::Share(..) => 10,

@@ -8,6 +8,7 @@ pub mod media;
 pub mod moderation;
 pub mod queues;
 pub mod ranking;
+pub mod support;
 
 use chat_proto::ids::{GroupId, MsgId, UserId};
 
@@ -34,6 +35,9 @@ use crate::schema::rows::directory::{Entry, List, Listed};
 use crate::schema::rows::moderation::ReportId;
 use crate::schema::rows::policy;
 use crate::schema::settings::Settings;
+
+/// The type of a signal that reaches clients as TYPING. Its data is `true` or `false`.
+pub const TYPING: &str = "typing";
 
 /// A call to a shard.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,6 +81,14 @@ pub enum Call {
     Backfill(Backfill),
     /// Raises a read mark in an imported conversation, at the user's shard. The reply is [`Reply::Done`].
     ImportMark(ImportMark),
+    /// Shows a signal, from the receiver's shard or the group's home. The reply is [`Reply::Count`] of its users. A
+    /// repetition may show it twice.
+    Signal {
+        /// The app.
+        app: String,
+        /// The signal, with the conversation as its sender sees it.
+        signal: chat_proto::frame::Signal,
+    },
     /// A linearizable read.
     Read(Query),
     /// A read of the leader's applied state, which needs no round trip and may be stale.
@@ -93,8 +105,12 @@ pub enum Call {
 
 impl Call {
     /// The feature without which a shard does not know the call.
-    pub(crate) const fn feature(&self) -> Feature {
+    pub(crate) fn feature(&self) -> Feature {
         match self {
+            Self::Settle(it) if it.outcomes.iter().any(|it| !it.results.is_empty()) => {
+                Feature::Backend
+            }
+            Self::Signal { .. } | Self::Read(Query::Support(_)) => Feature::Backend,
             Self::ClaimTokens(_)
             | Self::Read(Query::UnclaimedTokens)
             | Self::Peek(Query::UnclaimedTokens)
@@ -197,6 +213,8 @@ pub enum Query {
     },
     /// The time before which all messages of the shard have expired. The reply is [`Reply::Count`] of ms since 1970.
     ExpiredBefore,
+    /// A user's devices, and the delivery of a message.
+    Support(support::SupportQuery),
     /// The state of all queues.
     Queues,
     /// The events of a queue whose next attempt is due.
@@ -244,6 +262,8 @@ pub enum Reply {
     Settings(Box<Settings>),
     /// Users by rising id, each with their reactions. The last page is empty.
     Reactions(Vec<(UserId, Vec<String>)>),
+    /// A user's devices, and the delivery of a message.
+    Support(support::Support),
     /// Ranking models.
     Models(Vec<RankingModel>),
     /// Training samples for ranking.

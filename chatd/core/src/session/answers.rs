@@ -252,6 +252,7 @@ impl Session {
         }
         let is_wanted = match &body {
             Body::GroupHead(_) => self.announced(Capability::Channels),
+            Body::Signal(_) => self.announced(Capability::Signals),
             Body::Floor(floor) => listener::track_floor(self, floor, out),
             Body::AccountDataPage(_) => self.announced(Capability::Accounts),
             other => self.progress.advance_by_signal(other),

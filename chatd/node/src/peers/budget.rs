@@ -113,8 +113,13 @@ pub(super) fn has_room(waiting: &Outgoing, scale: usize, message: &ToNode) -> bo
 
 fn is_typing(to_node: &ToNode) -> bool {
     match to_node {
-        ToNode::Session(_, to) => matches!(to, ToSession::Signal(Body::Typing(_))),
-        ToNode::Shard(message) => matches!(message.payload, ShardPayload::Typing { .. }),
+        ToNode::Session(_, to) => {
+            matches!(to, ToSession::Signal(Body::Typing(_) | Body::Signal(_)))
+        }
+        ToNode::Shard(message) => matches!(
+            message.payload,
+            ShardPayload::Typing { .. } | ShardPayload::Signal(_)
+        ),
         _ => false,
     }
 }

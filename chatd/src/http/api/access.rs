@@ -35,6 +35,31 @@ pub(super) const WEBHOOKS_WRITE: usize = 8;
 pub(super) const USERS_EXPORT: usize = 9;
 pub(super) const USERS_ERASE: usize = 10;
 
+/// Whether the scope `moderation` opens a route. None of them sends as a user, or reads a conversation without a report.
+pub(super) fn is_for_moderators(method: &str, path: &str) -> bool {
+    let path = path.split_once("{app}").map_or("", |it| it.1);
+    let is = |name: &str| method.eq_ignore_ascii_case(name);
+    path.starts_with("/reports")
+        || path.contains("/sanctions")
+        || path == "/users/{user}/message-deletions"
+        || is("GET")
+            && [
+                "/users/{user}",
+                "/user-ids/{id}",
+                "/users/{user}/devices",
+                "/groups/{group}",
+            ]
+            .contains(&path)
+        || is("DELETE")
+            && [
+                "/messages/{message}",
+                "/reactions/{reaction}",
+                "/files/{file}",
+            ]
+            .iter()
+            .any(|it| path.ends_with(it))
+}
+
 /// A request whose key belongs to the app in its path and has the scope.
 pub(super) struct Access<const SCOPE: usize>(pub Context);
 
@@ -84,10 +109,21 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
                 format!("this key is valid only in the app {:?}", key.app),
             );
         }
-        if !key.scopes.iter().any(|it| it == scope) {
+        let route = parts
+            .extensions
+            .get::<MatchedPath>()
+            .map_or("", MatchedPath::as_str);
+        let other = Some(chat_admin::MODERATION_SCOPE)
+            .filter(|_| is_for_moderators(parts.method.as_str(), route));
+        if !key
+            .scopes
+            .iter()
+            .any(|it| it == scope || Some(&it[..]) == other)
+        {
+            let other = other.map(|it| format!(" or {it}")).unwrap_or_default();
             return forbidden(
                 "MISSING_SCOPE",
-                format!("this request needs a key with the scope {scope}"),
+                format!("this request needs a key with the scope {scope}{other}"),
             );
         }
     }

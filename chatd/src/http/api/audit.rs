@@ -24,7 +24,9 @@ pub(super) async fn record(
         return next.run(request).await;
     };
     let route = entry.route.as_deref().unwrap_or_default();
-    entry.is_routine = route.ends_with("{app}/messages") || route.ends_with("{app}/messages/batch");
+    entry.is_routine = ["{app}/messages", "{app}/messages/batch", "{app}/signals"]
+        .iter()
+        .any(|it| route.ends_with(it));
     entry.credential = match bearer_token(request.headers()) {
         DEV_KEY => Some("dev".into()),
         key => api_key::id_of(key).map(|id| format!("{id:016x}")),

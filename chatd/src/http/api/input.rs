@@ -192,8 +192,7 @@ impl Context {
         &self,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<(u32, Option<T>), Error> {
-        let query = Query::<PageQuery>::try_from_uri(&self.uri);
-        let Query(query) = query.map_err(|error| Error::invalid(error.body_text()))?;
+        let query: PageQuery = self.query()?;
         let limit = page_size(query.limit)?;
         let cursor = query.cursor.filter(|cursor| !cursor.is_empty());
         Ok((
@@ -202,6 +201,12 @@ impl Context {
                 .map(|cursor| parse(&cursor).ok_or_else(unknown_cursor))
                 .transpose()?,
         ))
+    }
+
+    /// The parameters of the query.
+    pub(super) fn query<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        let query = Query::try_from_uri(&self.uri);
+        Ok(query.map_err(|error| Error::invalid(error.body_text()))?.0)
     }
 
     /// The size of the page, and a cursor that only a shard understands.

@@ -76,6 +76,11 @@ pub(super) fn complete(generated: &openapi::OpenApi) -> Value {
                 parameters.push(idempotency_key());
             }
             operation["parameters"] = parameters.into();
+            if let Some(security) = operation["security"].as_array_mut()
+                && super::access::is_for_moderators(method, path)
+            {
+                security.push(json!({"key": [chat_admin::MODERATION_SCOPE]}));
+            }
             // A generated Python client refuses a text of this type, but returns bytes of any type.
             if let Some(lines) =
                 operation.pointer_mut("/responses/200/content/application~1x-ndjson")

@@ -147,25 +147,21 @@ async fn read_page(context: &Context) -> Result<Json<Page<Report>>, Error> {
 pub(super) async fn get_report(
     Access(context): Access<MESSAGES_READ>,
 ) -> Result<Json<Report>, Error> {
-    let id = named(&context)?;
-    let at_home = |pinned: Caller| read(&context, pinned.map().shard_of(id.home()), id, 1);
-    let found = context
-        .api
-        .caller
-        .under_one_map(at_home)
-        .await?
-        .items
-        .pop()
-        .filter(|it| it.report.id == id);
+    show_report(&context, find(&context).await?).await.map(Json)
+}
+
+/// The unresolved report in the path.
+pub(super) async fn find(context: &Context) -> Result<ShownReport, Error> {
+    let id = named(context)?;
+    let at_home = |pinned: Caller| read(context, pinned.map().shard_of(id.home()), id, 1);
+    let found = context.api.caller.under_one_map(at_home).await?.items.pop();
     let missing = || {
         Refusal::new(
             Code::NotFound,
             "this app has no such report, or it is resolved",
         )
     };
-    Ok(Json(
-        show_report(&context, found.ok_or_else(missing)?).await?,
-    ))
+    Ok(found.filter(|it| it.report.id == id).ok_or_else(missing)?)
 }
 
 /// Resolves a report, which deletes it with its copy of the message.
@@ -223,12 +219,12 @@ fn parse(text: &str) -> Option<ReportId> {
 }
 
 /// The report in the path.
-fn named(context: &Context) -> Result<ReportId, Error> {
+pub(super) fn named(context: &Context) -> Result<ReportId, Error> {
     parse(context.param("report"))
         .ok_or_else(|| Error::invalid("`report` must be the `id` of a report"))
 }
 
-async fn read(
+pub(super) async fn read(
     context: &Context,
     shard: ShardId,
     from: ReportId,

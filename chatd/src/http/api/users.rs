@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 
 use super::access::{Access, TOKENS_WRITE, USERS_READ, USERS_WRITE};
 use super::error::Error;
-use super::input::{self, BATCH_CONCURRENCY, Context, ItemResult, Page};
+use super::input::{self, BATCH_CONCURRENCY, Context, ItemResult};
 use crate::base::clock;
 use crate::shards::caller::unexpected;
 use crate::telemetry::logging::audit::Detail;
@@ -94,14 +94,6 @@ pub(super) struct Token {
     token: String,
     /// When it expires, in ms since 1970.
     expires_ms: u64,
-}
-
-/// A device of a user.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct Device {
-    id: Id,
-    name: String,
-    last_seen_ms: u64,
 }
 
 /// Returns a user.
@@ -209,29 +201,6 @@ pub(super) async fn revoke_tokens(
     change(&context, context.name("user")?, cutoff).await?;
     tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// Lists a user's devices. They always fit one page.
-#[utoipa::path(get, path = "/users/{user}/devices", tag = "users", security(("key" = ["users:read"])),
-    responses((status = OK, description = "The devices.", body = Page<Device>)))]
-pub(super) async fn list_devices(
-    Access(context): Access<USERS_READ>,
-) -> Result<Json<Page<Device>>, Error> {
-    let app = context.app.clone();
-    let current = DeviceId(0);
-    let Body::DevicesPage(page) = read(&context, AccountRead::Devices { app, current }).await?
-    else {
-        return Err(unexpected().into());
-    };
-    let device = |it: frame::Device| Device {
-        id: Id(it.device),
-        name: it.name,
-        last_seen_ms: it.last_seen_ms,
-    };
-    Ok(Json(Page {
-        items: page.devices.into_iter().map(device).collect(),
-        next_cursor: None,
-    }))
 }
 
 /// Revokes a device and closes its connection.

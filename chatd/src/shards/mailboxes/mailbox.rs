@@ -25,6 +25,8 @@ pub(super) const STUCK: Duration = Duration::from_secs(2);
 pub(super) const TYPING_BEHIND: usize = 64;
 /// Audio is dropped behind this many queued messages, so that it never closes a slow client.
 const AUDIO_BEHIND: usize = 128;
+/// A mailbox with this many bytes takes no further signal of a backend.
+const SIGNAL_BYTES: usize = 32 << 10;
 
 /// The cost that a session has incurred since the last overload check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -293,6 +295,13 @@ impl Mailbox {
         }
         let is_typing = matches!(message, ToSession::Signal(Body::Typing(_)));
         if is_typing && queue.messages.len() >= TYPING_BEHIND {
+            return true;
+        }
+        // A slow link loses signals, instead of its connection.
+        if matches!(message, ToSession::Signal(Body::Signal(_)))
+            && (queue.messages.len() >= TYPING_BEHIND
+                || queue.bytes + weight > SIGNAL_BYTES.min(bounds.session_bytes / 2))
+        {
             return true;
         }
         if matches!(message, ToSession::Audio(_) | ToSession::AudioDropped)

@@ -7,7 +7,8 @@ use std::{
 
 use chat_proto::frame::{WebPush, push_subscribe::To};
 use chatd_core::access::queued::Item;
-use chatd_core::schema::command::queues::Outcome;
+use chatd_core::base::level::Feature;
+use chatd_core::schema::command::queues::{Outcome, PushResult};
 use chatd_core::schema::rows::queue::PushTarget;
 use futures_util::future::join_all;
 use tokio::sync::OnceCell;
@@ -27,6 +28,9 @@ use crate::telemetry::metrics::{Metrics, Reason};
 const LOG_INTERVAL_MS: u64 = 60_000;
 /// The most log lines in that time. Users choose the services, so they must not fill the log.
 const MAX_LOG_LINES: usize = 64;
+/// The longest cause that is stored with a device.
+const MAX_CAUSE_CHARS: usize = 200;
+
 const VAPID: &str = "check that every node has the push.vapid_key_file with which the browsers have subscribed, a valid push.contact and a correct clock";
 const NETWORK: &str = "check that the node can reach the push service over HTTPS, and that webhooks.ca_file, if it is set, holds its CA";
 const ADDRESS: &str =
@@ -87,8 +91,16 @@ impl Notifier {
         }
         let mut gone = Vec::new();
         let mut finished = Vec::new();
-        let mut waits_ms = Vec::new();
-        for (device, pushed) in join_all(pushes).await.into_iter().flatten() {
+        let (mut waits_ms, mut results) = (Vec::new(), Vec::new());
+        for (device, pushed, cause) in join_all(pushes).await.into_iter().flatten() {
+            let failure = match pushed {
+                Pushed::Accepted => Some(String::new()),
+                Pushed::Gone => Some("the push service has ended the subscription".into()),
+                _ => Some(cause.chars().take(MAX_CAUSE_CHARS).collect())
+                    .filter(|_| !cause.is_empty()),
+            };
+            let failure = failure.filter(|_| caller.check_feature(Feature::Backend).is_ok());
+            results.extend(failure.map(|failure| PushResult { device, failure }));
             match pushed {
                 Pushed::Accepted | Pushed::Rejected => finished.push(device),
                 Pushed::Gone => gone.push(device),
@@ -100,13 +112,14 @@ impl Notifier {
         let outcome = Outcome {
             finished: [finished, gone.clone()].concat(),
             gone,
+            results,
             wait_ms: wait_ms.unwrap_or(0),
             ..item.outcome(wait_ms.map(|_| "a device was not notified".into()))
         };
         self.without_own(item, outcome)
     }
 
-    /// Returns the device and its result, or `None` if the `push.needed` webhook reports the device.
+    /// Returns the device, its result and the cause of a failure, or `None` if the `push.needed` webhook reports the device.
     async fn notify_device(
         &self,
         caller: &Caller,
@@ -114,16 +127,17 @@ impl Notifier {
         target: &PushTarget,
         place: Place,
         alert: &OnceCell<Alert>,
-    ) -> Option<(u64, Pushed)> {
+    ) -> Option<(u64, Pushed, String)> {
+        let mut cause = String::new();
         let device = target.device;
         let metrics = &self.metrics.apps;
         let tag = payload::tag(item, place.wait_for_turn().await);
         if place.is_superseded() {
-            return Some((device, Pushed::Rejected));
+            return Some((device, Pushed::Rejected, cause));
         }
         let (pushed, attempts) = if let Some(To::Web(web)) = &target.subscription.to {
             (
-                self.push(caller, device, web, item, &tag).await,
+                self.push(caller, device, web, item, &tag, &mut cause).await,
                 &metrics.pushes,
             )
         } else {
@@ -134,7 +148,9 @@ impl Notifier {
                 Provider::Apns(_) => &metrics.apns,
                 Provider::Fcm(_) => &metrics.fcm,
             };
-            (push.await, attempts)
+            let pushed;
+            (pushed, cause) = push.await;
+            (pushed, attempts)
         };
         if matches!(pushed, Pushed::Accepted) {
             place.record_accepted();
@@ -147,7 +163,7 @@ impl Notifier {
             Pushed::Throttled(_) => "throttled",
         };
         attempts.get_or_create(&Reason { reason }).inc();
-        Some((device, pushed))
+        Some((device, pushed, cause))
     }
 
     async fn push_native(
@@ -158,7 +174,7 @@ impl Notifier {
         to: &chat_proto::frame::NativePush,
         alert: impl Future<Output = &Alert>,
         tag: &str,
-    ) -> Pushed {
+    ) -> (Pushed, String) {
         let throttle = &self.native_throttle;
         let user = item.event.recipient;
         let token = to.token.as_str();
@@ -169,7 +185,7 @@ impl Notifier {
         let paused_ms = |key| throttle.paused_ms(key, clock::mono_ms());
         let paused_ms = paused_ms(token).max(paused_ms(&notification));
         let Some(turn) = turn.filter(|_| paused_ms == 0) else {
-            return Pushed::Throttled(paused_ms);
+            return (Pushed::Throttled(paused_ms), String::new());
         };
         let alert = alert.await;
         let began_ms = clock::mono_ms();
@@ -186,7 +202,10 @@ impl Notifier {
         if !matches!(sent.pushed, Pushed::Accepted | Pushed::Gone) {
             self.log(provider.name(), sent.status, &sent.reason);
         }
-        sent.pushed
+        (
+            sent.pushed,
+            format!("{}: {}", provider.name(), sent.reason.replace(token, "*")),
+        )
     }
 
     async fn push(
@@ -196,6 +215,7 @@ impl Notifier {
         subscription: &WebPush,
         item: &Item,
         tag: &str,
+        cause: &mut String,
     ) -> Pushed {
         let WebPush {
             endpoint,
@@ -205,6 +225,7 @@ impl Notifier {
         let Some((client, vapid)) = &self.web_push else {
             let reason = "this node has no push.vapid_key_file";
             self.log("", 0, reason);
+            reason.clone_into(cause);
             self.record("any service", Some((reason.to_owned(), VAPID)));
             return Pushed::Failed(0);
         };
@@ -212,6 +233,7 @@ impl Notifier {
             Ok(url) => url,
             Err(reason) => {
                 self.log("", 0, &reason);
+                *cause = "the push service has an address that the node may not call".into();
                 self.record("a forbidden address", Some((reason, ADDRESS)));
                 return Pushed::Rejected;
             }
@@ -240,6 +262,7 @@ impl Notifier {
             Ok(response) => response,
             Err(error) => {
                 self.log(&origin, 0, &error);
+                *cause = format!("{origin} does not answer");
                 self.record(&origin, Some((error, NETWORK)));
                 return Pushed::Failed(0);
             }
@@ -263,6 +286,7 @@ impl Notifier {
         if wait_ms > 0 {
             self.throttle.pause(endpoint, clock::mono_ms(), wait_ms);
         }
+        *cause = format!("{origin}: HTTP {status}");
         self.log(&origin, status, &redacted(&response.body, &url.target));
         pushed
     }

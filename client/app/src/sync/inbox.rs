@@ -43,6 +43,8 @@ pub(super) async fn run(shared: &Shared, link: &Link, mut events: Events) -> Res
         let waiting = std::iter::from_fn(|| events.recv_with_extras().now_or_never().flatten());
         let batch = Vec::from_iter(first.into_iter().chain(waiting).take(BATCH_ITEMS));
         let reached = cursor();
+        // A stream ends before its message is stored, so that no update shows both.
+        let has_ended_stream = end_streams(shared, &batch);
         if !batch.is_empty() || reached != stored {
             shared.store.write(|db| {
                 batch.iter().try_for_each(|(item, details, extras)| {
@@ -68,7 +70,7 @@ pub(super) async fn run(shared: &Shared, link: &Link, mut events: Events) -> Res
             .extract_if(.., |_, end| *end <= Instant::now())
             .count()
             > 0;
-        if has_ended || !batch.is_empty() {
+        if has_ended || has_ended_stream || !batch.is_empty() {
             batch
                 .into_iter()
                 .try_for_each(|(item, ..)| signal(shared, item))?;
@@ -76,6 +78,17 @@ pub(super) async fn run(shared: &Shared, link: &Link, mut events: Events) -> Res
         }
         tokio::task::yield_now().await;
     }
+}
+
+/// Ends the streams whose messages have come. Returns whether another has ended in silence.
+fn end_streams(shared: &Shared, batch: &[(Incoming, EventDetails, Extras)]) -> bool {
+    let streams = &mut lock(&shared.signals).streams;
+    for (item, _, extras) in batch.iter().filter(|it| !it.2.fields.is_empty()) {
+        if let Incoming::Event(it) = item {
+            streams.finish(it.conversation, it.sender, &extras.fields);
+        }
+    }
+    streams.expire(Instant::now())
 }
 
 fn store(
@@ -125,6 +138,9 @@ fn signal(shared: &Shared, item: Incoming) -> Result<()> {
                 last_seen_at: Some(it.last_seen_ms).filter(|ms| *ms != 0),
             };
             signals.presence.insert(it.user, presence);
+        }
+        Incoming::Signal(it) if it.kind == "stream" => {
+            signals.streams.add(it.conversation.0, it.user.0, &it.data);
         }
         Incoming::Typing(it) if it.on => drop(
             signals

@@ -50,6 +50,9 @@ pub struct TimelineUpdate {
     pub is_loading: bool,
     /// Why the view cannot load, such as a missing network. It tries again by itself.
     pub error: Option<ChatError>,
+    /// The messages that a backend is still writing.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub streams: Vec<crate::streamed::StreamedMessage>,
 }
 
 struct State {
@@ -172,7 +175,9 @@ impl State {
             seen_up_to: row.peer_seen,
         }));
         receipts.retain(|it| it.user != db.me);
+        let streams = lock(&self.shared.signals).streams.shown(row.id, thread);
         let update = TimelineUpdate {
+            streams,
             changes: Vec::new(),
             conversation: renderer.conversation(&self.shared)?,
             root: renderer.by_id(thread)?,

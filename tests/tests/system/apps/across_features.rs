@@ -168,7 +168,7 @@ fn a_reply_that_was_read_in_its_thread_causes_no_notification() {
 #[test]
 fn a_reaction_that_the_backend_removes_is_served_and_stored_no_longer() {
     let folder = scratch::folder().unwrap();
-    let (node, api) = one_node(folder.path(), &["erasure.deadline_s=4"]);
+    let (node, api) = one_node(folder.path(), &["erase.deadline_s=4"]);
     let [mut bob, mut mal] = ["bob", "mal"].map(|it| User::connect(&node, it, 1));
     let [group, channel] = groups(&api, &["mal"]);
     for (to, of_mal, of_bob) in [

@@ -15,6 +15,26 @@ fn operations(url: &str) -> Vec<(&'static str, &'static str, &'static str, Value
     let none = || Value::Null;
     let hello = message("alice", "bob", "hello");
     vec![
+        ("messages:read", "GET", "/groups/{group}/messages", none()),
+        ("messages:read", "GET", "/reports/{report}/context", none()),
+        (
+            "messages:read",
+            "GET",
+            "/users/{user}/conversations/{conversation}/messages/{message}/delivery",
+            none(),
+        ),
+        (
+            "messages:write",
+            "POST",
+            "/users/{user}/message-deletions",
+            json!({"since_ms": u64::MAX}),
+        ),
+        (
+            "messages:write",
+            "POST",
+            "/signals",
+            json!({"from": "alice", "to": {"user": "bob"}, "type": "ping"}),
+        ),
         (
             "messages:read",
             "POST",
@@ -249,6 +269,7 @@ fn operations(url: &str) -> Vec<(&'static str, &'static str, &'static str, Value
             json!({}),
         ),
         ("webhooks:write", "DELETE", "/webhooks/{webhook}", none()),
+        ("messages:write", "DELETE", "/reports/{report}/all", none()),
         ("users:export", "GET", "/users/{user}/export", none()),
         ("users:erase", "GET", "/erasures", none()),
         ("users:erase", "GET", "/erasures/{erasure}", none()),
@@ -380,6 +401,24 @@ fn an_operation_needs_its_scope_and_its_app_and_otherwise_changes_nothing() {
     let own = API_SCOPES.map(|scope| (scope, with_key("default", &[scope])));
     let foreign = API_SCOPES.map(|scope| with_key("other", &[scope]));
     let all = with_key("default", &["all"]);
+    let moderator = with_key("default", &[chat_admin::MODERATION_SCOPE]);
+    for (_, method, path, body) in &operations {
+        let operation =
+            &document["paths"][format!("/server/v1/apps/{{app}}{path}")][method.to_lowercase()];
+        if operation["security"][1].is_null() {
+            assert_eq!(
+                moderator.error(method, &fill(path), body).1,
+                "MISSING_SCOPE",
+                "{method} {path}"
+            );
+        } else {
+            assert!(
+                ["GET", "DELETE"].contains(method)
+                    || path.contains("sanctions")
+                    || path.ends_with("deletions")
+            );
+        }
+    }
     let unknown = [
         String::new(),
         format!("{}x", all.key),

@@ -1,7 +1,7 @@
 //! A blocking client that speaks the current protocol in JSON, and keeps every frame that it gets.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use chat_tests::{Node, socket::Socket};
+use chat_tests::{node::Node, socket::Socket};
 use chat_wire::codec::Encoding;
 use serde_json::{Value, json};
 

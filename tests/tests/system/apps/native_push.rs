@@ -319,6 +319,11 @@ fn doctor_shows_refused_tokens_and_devices_that_nothing_notifies() -> Result<()>
         api.post("/messages", message("alice", "bob", "hello"));
     }
     until("both are refused", || attempts(&node, "rejected") == [1, 1]);
+    let devices = || api.get("/users/bob/devices").to_string();
+    until("the devices show it", || {
+        devices().contains("BadDeviceToken") && devices().contains("INVALID_ARGUMENT")
+    });
+    assert!(!devices().contains("\"0000\""));
     for part in [
         "APNs notifications fail: HTTP 400 BadDeviceToken",
         "FCM notifications fail: HTTP 400 INVALID_ARGUMENT",

@@ -166,6 +166,7 @@ codec_enum!(ShardPayload {
     6 = WatchAlso { watcher, user },
     7 = Presences { watcher, presences },
     8 = Typing { sender, conversation, to, on },
+    13 = Signal(signal),
     9 = Settings(settings),
     10 = FlushWanted,
     214 = AfterCut(number, payload),

@@ -38,6 +38,7 @@ codec_enum!(Call {
     242 = Resolve(resolve),
     246 = ImportMark(mark),
     243 = Backfill(page),
+    247 = Signal { app, signal },
     7 = Read(query),
     8 = Peek(query),
     9 = Watch { queue, version },
@@ -59,6 +60,7 @@ codec_enum!(Query {
     247 = Reactions { group, msg_id, after },
     242 = Reports { app, from, limit },
     248 = ExpiredBefore,
+    249 = Support(query),
     3 = Queues,
     180 = Media(query),
     4 = Due { queue, limit },
@@ -111,6 +113,7 @@ codec_enum!(Reply {
     246 = Settings(settings),
     243 = Directory(listed),
     244 = Unlisted(page),
+    249 = Support(found),
     6 = Batch(batch),
 });
 
@@ -149,4 +152,6 @@ codec_protobuf!(
     service::moderation::Reports,
     Batch,
     QueueStatus,
+    service::support::Support,
+    chat_proto::frame::Signal,
 );

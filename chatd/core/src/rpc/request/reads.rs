@@ -177,6 +177,13 @@ pub enum GroupRead {
     },
     /// REACTIONS of a message that the member reads from the group's log.
     Reactions(Box<ReactionQuery>),
+    /// A page of the whole log, for the server API.
+    Log {
+        /// Where the page starts.
+        from: HistoryFrom,
+        /// The most events in the page.
+        limit: u32,
+    },
     /// MLS_DEVICES: the devices of an encrypted group.
     MlsDevices,
     /// HISTORY: a page of a channel's log, or of a group's messages from before the reader's join.
@@ -261,6 +268,7 @@ impl GroupRead {
             }
             Self::Conversation { read, .. } => read.describe(),
             Self::Reactions(ref query) => (cost::page_asked(query.limit), Some(Feature::Lookups)),
+            Self::Log { limit, .. } => (cost::page_asked(limit), Some(Feature::Backend)),
             Self::MlsDevices => (2 * cost::READ, Some(Feature::Encryption)),
             Self::History { limit, .. } => (cost::page_asked(limit), Some(Feature::Channels)),
         }
@@ -297,6 +305,7 @@ codec_enum!(GroupRead {
     2 = Members { cursor, limit },
     3 = Marks { follow, cursor, limit },
     140 = History { from, limit, encoding },
+    141 = Log { from, limit },
     188 = MlsDevices,
     224 = Reactions(query),
     242 = Sanctions { cursor, limit, now_ms },

@@ -226,6 +226,14 @@ pub(crate) fn read_group(
             let of = Transcript::of_group(rows, &access, actor.user);
             Body::ReactionsPage(operations::read::list_reactors(&of, query)?)
         }
+        GroupRead::Log { from, limit } => {
+            let page = Page::new(group, limit, &|event| {
+                codec::event_len(Encoding::Proto, event)
+            });
+            Body::HistoryPage(crate::features::support::read::log(
+                rows, actor, &access, from, page,
+            )?)
+        }
         GroupRead::MlsDevices => Body::MlsDevicesPage(mls::read::devices(rows, &access)?),
         GroupRead::History {
             from,
@@ -326,6 +334,9 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::ExpiredBefore => Ok(Reply::Count(
             crate::schema::rows::progress::progress(store)?.ids_before_ms,
         )),
+        Query::Support(query) => {
+            crate::features::support::read::query(store, query, now_ms).map(Reply::Support)
+        }
         Query::Queues => queues::read::queues(store),
         Query::DeadLetters {
             queue,

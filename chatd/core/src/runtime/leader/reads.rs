@@ -9,6 +9,7 @@ use chat_proto::{
 };
 
 use super::Leading;
+use crate::features::support::read::with_sessions;
 use crate::replication::store::{CachedRead as _, ShardStore, Unreadable};
 use crate::rpc::cost;
 use crate::rpc::parts::{PartEpoch, PartRead};
@@ -268,9 +269,9 @@ impl<S: ShardStore> Leading<'_, S> {
                     None => shared.out.refuse(origin, too_many_scans()),
                 }
             }
-            (Purpose::Answer(origin), Ok(LookedUp::Service(reply))) => {
-                shared.out.reply(origin, *reply)
-            }
+            (Purpose::Answer(origin), Ok(LookedUp::Service(reply))) => shared
+                .out
+                .reply(origin, with_sessions(&self.leader.delivery, *reply)),
             (Purpose::Subscribe(origin), Ok(LookedUp::Writers(users))) => {
                 let (features, mut cx) = self.features(shared);
                 features.presence.subscribed(&mut cx, origin, &users);

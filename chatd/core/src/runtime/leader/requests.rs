@@ -237,6 +237,10 @@ impl<S: ShardStore> Leading<'_, S> {
                     }
                 }
             }
+            ShardPayload::Signal(signal) => {
+                let shown = crate::features::presence::signals::arrives(&mut cx, &signal);
+                self.stop_unless(shown);
+            }
             ShardPayload::Typing {
                 sender,
                 conversation,

@@ -7,14 +7,16 @@ use chat_proto::{
 };
 
 use super::Leading;
+use crate::features::presence::signals;
 use crate::replication::store::ShardStore;
 use crate::rpc::request::Request;
-use crate::rpc::service::Call;
+use crate::rpc::service::{Call, Reply};
 use crate::rpc::session::Origin;
 use crate::runtime::proposals::queue::Waiter;
 use crate::runtime::reads::cold_reads::Purpose;
 use crate::runtime::shared::Shared;
 use crate::schema::command::Command;
+use crate::schema::view::answer_of;
 
 impl<S: ShardStore> Leading<'_, S> {
     pub(crate) fn service(
@@ -62,6 +64,14 @@ impl<S: ShardStore> Leading<'_, S> {
             Call::Resolve(resolve) => resolve.into(),
             Call::Backfill(page) => page.into(),
             Call::ImportMark(mark) => mark.into(),
+            Call::Signal { app, signal } => {
+                let sent = signals::send(&mut self.features(shared).1, &app, &signal);
+                return match answer_of(sent) {
+                    Ok(Ok(users)) => shared.out.reply(origin, Reply::Count(users.into())),
+                    Ok(Err(refusal)) => shared.out.refuse(origin, refusal),
+                    Err(unreadable) => self.stop_unless(Err(unreadable)),
+                };
+            }
             Call::Read(_) => {
                 return self.begin_read(shared, Request::Service { origin, user, call });
             }

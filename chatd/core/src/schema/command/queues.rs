@@ -126,6 +126,20 @@ pub struct Outcome {
     /// In the push queue, the devices that a retry must not notify again.
     #[prost(fixed64, repeated, tag = "9")]
     pub finished: Vec<u64>,
+    /// In the push queue, the answers of the push services. It needs feature level 6.
+    #[prost(message, repeated, tag = "10")]
+    pub results: Vec<PushResult>,
+}
+
+/// What a push service has answered for one device.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct PushResult {
+    /// The device.
+    #[prost(fixed64, tag = "1")]
+    pub device: u64,
+    /// Why the notification has failed, or empty if it was accepted.
+    #[prost(string, tag = "2")]
+    pub failure: String,
 }
 
 /// The command that queues dead letters again, or deletes them.

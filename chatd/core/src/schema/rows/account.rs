@@ -72,6 +72,25 @@ pub struct RevokedDevice {
     pub revoked_ms: u64,
 }
 
+/// The last notification of a device that has failed. It is not in the subscription, which a dead token deletes.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PushFailure {
+    /// The push service's answer, or why there was none.
+    #[prost(string, tag = "1")]
+    pub reason: String,
+    /// When notifications began to fail for this reason, in ms since 1970.
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
+    /// When a later one was accepted, or 0.
+    #[prost(uint64, tag = "3")]
+    pub recovered_ms: u64,
+}
+
+pub(crate) fn push_failure_key(user: UserId, device: DeviceId) -> Key {
+    let name = device_name_key(user, device);
+    Key::new(name.inbox, name.family, &[name.sub(), &[1]].concat())
+}
+
 /// The name that a device gave itself.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DeviceName {

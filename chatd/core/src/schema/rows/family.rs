@@ -56,7 +56,8 @@ families! {
     8 PUSH: User, Some(Push), Never, [WithInbox], Omitted, WithOwner;
     /// `00` if the owner blocks or `01` if the owner is blocked, then `user u64`. The name.
     10 BLOCK: User, Some(Blocks), Never, [WithInbox, Masked(Mask::Name(1)), Keeps("the blocks of others, with the name unless the messages are erased too")], As("block"), WithOwner;
-    /// `device u64`. The name. It is not in the device row, which every ACK rewrites.
+    /// `device u64`. The name. It is not in the device row, which every ACK rewrites. The row with a further `01` has the
+    /// reason and the times of the device's last failed notification.
     11 DEVICE_NAME: User, Some(Accounts), Never, [WithInbox], As("device"), WithOwner;
     /// `conversation u64` and the first 16 bytes of BLAKE3(key). The value and its version; a deleted key
     /// keeps its row for a limited number of changes. The row without a sub-key has the newest version, the

@@ -20,6 +20,9 @@ const PRESENCE_PER_SECOND: u64 = 20_000;
 /// The most TYPING signals per second. A member without a session counts as one.
 const TYPING_PER_SECOND: u64 = 20_000;
 
+/// The most signals of backends per second, counted for each session and each 512 bytes.
+const SIGNALS_PER_SECOND: u64 = 40_000;
+
 /// The most further events per second that signals of channels carry after their first one, counted for each session.
 const CHANNEL_EVENTS_PER_SECOND: u64 = 20_000;
 
@@ -71,6 +74,8 @@ pub(crate) struct Outbound {
     pub(crate) watches: Pace,
     /// The pace of TYPING. The excess is dropped.
     pub(crate) typing: Pace,
+    /// The pace of the signals of backends. The excess is dropped.
+    pub(crate) signals: Pace,
     /// The pace of the events in the signals of channels. Clients read the excess.
     pub(crate) channel_events: Pace,
     /// The pace of audio. The excess is dropped.
@@ -90,6 +95,7 @@ impl Outbound {
             presence: Pace::per_second(PRESENCE_PER_SECOND),
             watches: Pace::per_second(PRESENCE_PER_SECOND),
             typing: Pace::per_second(TYPING_PER_SECOND),
+            signals: Pace::per_second(SIGNALS_PER_SECOND),
             channel_events: Pace::per_second(CHANNEL_EVENTS_PER_SECOND),
             audio: Pace::per_second(AUDIO_PER_SECOND),
         }

@@ -105,17 +105,14 @@ fn parse(body: &[u8]) -> Result<ApiKeyRequest, String> {
     check_name("app", &request.app).map_err(|refusal| refusal.message)?;
     check_name("name", &request.name).map_err(|refusal| refusal.message)?;
     let asked = request.scopes;
-    let is_known = |scope: &String| scope == "all" || API_SCOPES.contains(&scope.as_str());
+    let all = [&API_SCOPES[..], &[chat_admin::MODERATION_SCOPE]].concat();
+    let is_known = |scope: &String| scope == "all" || all.contains(&scope.as_str());
     if asked.is_empty() || !asked.iter().all(is_known) {
-        let known = API_SCOPES.join(", ");
+        let known = all.join(", ");
         return Err(format!("`scopes` must name `all`, or some of {known}"));
     }
     let is_asked = |scope: &&str| asked.iter().any(|it| it == scope || it == "all");
-    request.scopes = API_SCOPES
-        .into_iter()
-        .filter(is_asked)
-        .map(String::from)
-        .collect();
+    request.scopes = all.into_iter().filter(is_asked).map(String::from).collect();
     Ok(request)
 }
 

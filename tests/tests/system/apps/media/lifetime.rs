@@ -1,6 +1,6 @@
 //! Tests that files end with their messages, and that a report does not show to the uploader.
 
-use chat_tests::{Node, http, scratch, wait::until};
+use chat_tests::{http, node::Node, scratch, wait::until};
 use serde_json::{Value, json};
 
 use crate::apps::{

@@ -38,6 +38,10 @@ pub(crate) fn forget_device(
 ) -> Stepped<()> {
     changes.delete(keys::device(user.key(), device));
     changes.delete(device_name_key(user, device));
+    let failure = crate::schema::rows::account::push_failure_key(user, device);
+    if shard.has(&failure)? {
+        changes.delete(failure);
+    }
     changes.delete(queue::subscription_key(user, device));
     mls::apply::key_packages::forget_device(shard, user, device, changes)
 }

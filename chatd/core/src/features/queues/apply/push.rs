@@ -12,6 +12,7 @@ use crate::access::{Actor, UseInbox, authorize, hook};
 use crate::replication::store::Key;
 use crate::rpc::service::Reply;
 use crate::schema::command::queues::{Outcome, PushChange};
+use crate::schema::rows::account::{PushFailure, push_failure_key};
 use crate::schema::rows::keys::{self, Head, Profile, Values as _};
 use crate::schema::rows::queue::{self, PUSH_QUEUE, PushTarget, QueuedEvent, subscriptions};
 use crate::schema::rows::{erasure, family};
@@ -150,6 +151,45 @@ pub(crate) fn enqueue(shard: &View<'_>, mentions: &[u64], changes: &mut Changes)
     Ok(())
 }
 
+/// Stores the last result of each device, if it differs from the one before.
+fn record_results(
+    shard: &View<'_>,
+    outcomes: &[(Outcome, QueuedEvent)],
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let results = outcomes.iter().flat_map(|(outcome, event)| {
+        let results = outcome.results.iter();
+        results.map(|it| ((event.recipient, it.device), &it.failure))
+    });
+    for ((user, device), reason) in BTreeMap::from_iter(results) {
+        let (user, device, now_ms) = (UserId(user), DeviceId(device), shard.context.ts_ms);
+        let key = push_failure_key(user, device);
+        let new = match shard
+            .load::<PushFailure>(&key)?
+            .filter(|it| it.recovered_ms == 0)
+        {
+            Some(old) if reason.is_empty() => PushFailure {
+                recovered_ms: now_ms,
+                ..old
+            },
+            old if reason.is_empty() || old.as_ref().is_some_and(|it| it.reason == *reason) => {
+                continue;
+            }
+            _ => PushFailure {
+                reason: reason.clone(),
+                since_ms: now_ms,
+                recovered_ms: 0,
+            },
+        };
+        if shard.has(&keys::device(user.key(), device))?
+            && !crate::access::relations::is_closed(shard, user.key())?
+        {
+            changes.put(key, &new);
+        }
+    }
+    Ok(())
+}
+
 /// Queues `push.needed` events, and deletes the subscriptions that their push service has ended.
 pub(crate) fn settled(
     shard: &View<'_>,
@@ -194,6 +234,7 @@ pub(crate) fn settled(
         }
         queue.close(changes);
     }
+    record_results(shard, outcomes, changes)?;
     let users: BTreeSet<_> = outcomes.iter().map(|(_, event)| event.recipient).collect();
     for user in users {
         // A subscription that is newer than the message may have replaced the one that ended.
