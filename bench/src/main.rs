@@ -69,6 +69,8 @@ enum Suite {
     Moderation(rows::moderation::Plan),
     /// The time of a page of users or groups on three nodes.
     Directory(rows::directory::Plan),
+    /// The CPU time of a message beside thousands of apps that each have a webhook.
+    Tenants(rows::tenants::Plan),
     /// The rate and the memory of `chatctl import`, and an import that resumes after a kill.
     Import(rows::import::Plan),
     /// The time of searches in a large inbox, a large channel and the replay corpus, and other users' latency meanwhile.
@@ -114,6 +116,7 @@ fn main() -> Result<()> {
         Suite::Networks(plan) => runtime.block_on(rows::networks::run(&plan)),
         Suite::Moderation(plan) => runtime.block_on(rows::moderation::run(&plan)),
         Suite::Directory(plan) => runtime.block_on(rows::directory::run(&plan)),
+        Suite::Tenants(plan) => runtime.block_on(rows::tenants::run(&plan)),
         Suite::Import(plan) => runtime.block_on(rows::import::run(&plan)),
         Suite::Search(plan) => runtime.block_on(rows::search::run(&plan)),
         Suite::SearchScale(plan) => runtime.block_on(rows::search::scale::run(&plan)),

@@ -27,3 +27,4 @@ use crate::{link::Target, node::Node};
 pub(crate) fn target(node: &Node) -> Result<Target> {
     Target::new(node.address(), &node.certificate())
 }
+pub(crate) mod tenants;

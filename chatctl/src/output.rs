@@ -383,6 +383,31 @@ pub(crate) fn byte_bar(format: Format) -> ProgressBar {
     bar
 }
 
+/// Counts work whose total is not known. It prints the count every five seconds.
+pub(crate) struct Progress {
+    what: &'static str,
+    done: u64,
+    shown: std::time::Instant,
+}
+
+impl Progress {
+    pub(crate) fn new(what: &'static str) -> Self {
+        Self {
+            what,
+            done: 0,
+            shown: std::time::Instant::now(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, count: usize) {
+        self.done += count as u64;
+        if self.shown.elapsed().as_secs() >= 5 {
+            self.shown = std::time::Instant::now();
+            remark(&format!("{} {} so far", self.done, self.what));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;

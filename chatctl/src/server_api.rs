@@ -47,6 +47,14 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    pub(crate) const fn new(api: String, api_key: String, app: String) -> Self {
+        Self { api, api_key, app }
+    }
+
+    pub(crate) fn app(&self) -> &str {
+        &self.app
+    }
+
     /// The id of a user of the app.
     pub(crate) fn user(&self, name: &str) -> UserId {
         UserId::of(&self.app, name)
@@ -112,14 +120,29 @@ impl Api {
         Ok(serde_json::from_str(&text).unwrap_or_default())
     }
 
+    /// Reads the page of a list at a cursor, which is empty for the first, and advances that. It is `None` at the end.
+    pub(crate) async fn page(
+        &self,
+        path: &str,
+        cursor: &mut Option<String>,
+    ) -> Result<Option<Vec<Value>>, Failure> {
+        let Some(after) = cursor else { return Ok(None) };
+        let page = self
+            .call(
+                "GET",
+                &format!("{path}?limit=200&cursor={}", encode(after)),
+                None,
+            )
+            .await?;
+        *cursor = page["next_cursor"].as_str().map(String::from);
+        Ok(Some(items(page)))
+    }
+
     /// Reads all pages of a list.
     pub(crate) async fn all(&self, path: &str) -> Result<Vec<Value>, Failure> {
         let (mut all, mut cursor) = (Vec::new(), Some(String::new()));
-        while let Some(after) = cursor {
-            let path = format!("{path}?limit=200&cursor={}", encode(&after));
-            let page = self.call("GET", &path, None).await?;
-            cursor = page["next_cursor"].as_str().map(String::from);
-            all.extend(items(page));
+        while let Some(page) = self.page(path, &mut cursor).await? {
+            all.extend(page);
         }
         Ok(all)
     }

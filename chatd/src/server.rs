@@ -338,7 +338,11 @@ fn spawn_overload(
         &backends,
         &shared.shards,
     );
-    let overload = overload::monitor::watch(watched, settings.edge.memory_bytes);
+    let overload = overload::monitor::watch(
+        watched,
+        Arc::clone(&admin.parts.metrics),
+        settings.edge.memory_bytes,
+    );
     tokio::spawn(watchdog.task("overload", overload));
     let sources = overload::sources::report(
         shared.shards.clone(),

@@ -10,6 +10,7 @@ pub mod automatic;
 mod check;
 mod file;
 pub mod flags;
+mod push_credentials;
 mod reference;
 pub(crate) mod signer;
 pub mod table;
@@ -22,6 +23,7 @@ use self::table::{Row, TABLE};
 use self::value::Raw;
 
 pub use check::Mode;
+pub use push_credentials::PushCredentials;
 pub use reference::reference;
 pub use table::Settings;
 pub use value::{LogFormat, Loss, RestoreMode};

@@ -2,6 +2,7 @@
 //! the ranking, and the listing of old users and groups.
 
 pub(crate) mod app_json;
+pub(crate) mod apps;
 pub(crate) mod directory;
 pub(crate) mod erasure;
 pub(crate) mod ranking;

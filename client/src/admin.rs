@@ -4,6 +4,7 @@
 //! after 10 s.
 
 mod api_keys;
+mod apps;
 mod backups;
 mod placement;
 mod ranking;

@@ -24,6 +24,9 @@ pub(crate) enum Options {
         provider: String,
         /// The device's token at that provider. An APNs token is hexadecimal.
         push_token: String,
+        /// The name of the server's push.credentials that reach this build of the app.
+        #[arg(long, value_name = "NAME")]
+        credentials: Option<String>,
     },
     /// Remove the subscription.
     Unsubscribe,
@@ -41,7 +44,9 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         Options::Subscribe {
             provider,
             push_token: token,
+            credentials,
         } => {
+            let provider = credentials.map_or(provider.clone(), |it| format!("{provider}:{it}"));
             client
                 .push_subscribe(To::Native(NativePush { provider, token }))
                 .await

@@ -34,6 +34,7 @@ mod scatter;
 pub mod search_pager;
 mod serving;
 pub(crate) mod state;
+mod usage;
 pub(crate) mod voice;
 pub(crate) mod vouching;
 mod window;
@@ -44,6 +45,7 @@ pub use check::{check_content, check_name};
 pub use interface::{Input, Output, SessionSettings, VoiceOutput, WebPushSettings};
 pub use parts::merge_pages;
 pub use state::Session;
+pub use usage::Used;
 
 #[cfg(test)]
 mod tests;

@@ -108,6 +108,7 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         .routes(routes!(pins::list_pins))
         .routes(routes!(pins::list_group_pins))
         .routes(routes!(reactions::delete_reaction))
+        .routes(routes!(reactions::list_reactors))
         .routes(routes!(pins::pin_message, pins::unpin_message))
         .routes(routes!(sanctions::list_user_sanctions))
         .routes(routes!(
@@ -148,7 +149,7 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
             memory::reserve,
         ))
         .layer(middleware::from_fn(audit::record))
-        .merge(console::routes())
+        .merge(console::routes(Arc::clone(&api.console)))
         .route("/healthz", get(async || "ok\n"))
         .route(
             "/server/v1/openapi.json",

@@ -8,6 +8,7 @@ pub(crate) mod lease;
 mod location;
 mod renewal;
 
+use chatd_core::schema::command::queues::Endpoint;
 use std::{collections::BTreeSet, fs, sync::Arc};
 
 use anyhow::{Context as _, Result};
@@ -57,9 +58,11 @@ impl Standing {
     }
 
     /// Whether the cluster may call a webhook.
-    pub(crate) fn may_call(&self, url: &str) -> bool {
-        !(self.provenance.role().acts_as_copy()
-            && self.provenance.receivers.contains(&receiver_digest(url)))
+    pub(crate) fn may_call(&self, endpoint: &Endpoint) -> bool {
+        let source = &self.provenance;
+        !(source.role().acts_as_copy()
+            && ((1..=source.url_revision).contains(&endpoint.url_revision)
+                || source.receivers.contains(&receiver_digest(&endpoint.url))))
     }
 }
 

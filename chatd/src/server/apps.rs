@@ -1,6 +1,7 @@
 //! Loads the keys of the server API and of push notifications, and starts the API listener and the webhook
 //! dispatcher.
 
+use crate::workers::apps;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -213,12 +214,17 @@ impl Apps {
             Arc::clone(&dispatcher).follow_endpoints(),
         ));
         tokio::spawn(watchdog.task("webhook survey", Arc::clone(&dispatcher).survey_queues()));
+        tokio::spawn(watchdog.task(
+            "webhook subscriptions",
+            crate::workers::webhooks::subscriptions::repair(caller.clone()),
+        ));
         tokio::spawn(watchdog.task("webhook dispatcher", dispatcher.run()));
 
         tokio::spawn(watchdog.task(
             "directory backfill",
             crate::workers::directory::backfill(caller.clone()),
         ));
+        spawn_limits(admin, &caller, &backends);
         let eraser = Eraser {
             caller: caller.clone(),
             membership: admin.membership().cloned(),
@@ -257,7 +263,7 @@ impl Apps {
             rate_limiter: AppRateLimiter::new(settings.api.requests_per_second),
             backends,
             keys,
-            console: api::Console::new(settings, clients, shared.media.origins()),
+            console: Arc::new(api::Console::new(settings, clients, shared.media.origins())),
         }));
         tracing::info!(address = %listener.local_addr()?, "the server API listens");
         let head_bytes = settings.admin.http_header_bytes;
@@ -276,4 +282,16 @@ impl Apps {
         tokio::spawn(watchdog.task("server API", port));
         Ok(())
     }
+}
+
+fn spawn_limits(admin: &Admin, caller: &Caller, backends: &Backends) {
+    let (watchdog, limiter) = (&admin.parts.watchdog, &backends.limiter);
+    let limits = apps::follow_limits(caller.clone(), Arc::clone(limiter));
+    tokio::spawn(watchdog.task("app limits", limits));
+    let usage = apps::watch_usage(
+        caller.clone(),
+        Arc::clone(limiter),
+        Arc::clone(&admin.parts.metrics),
+    );
+    tokio::spawn(watchdog.task("app usage", usage));
 }

@@ -81,6 +81,8 @@ pub(super) async fn copy_permissions(accepted: &[Loss], caller: &Caller) -> Resu
                                 app,
                                 allow: 0,
                                 deny,
+                                limits: policy.limits,
+                                webhooks: policy.webhooks,
                             }),
                         )
                         .await?;

@@ -60,8 +60,14 @@ async fn record(
     let Reply::Endpoints { endpoints, .. } = read else {
         return Err(unexpected().into());
     };
+    decision.url_revision = endpoints
+        .iter()
+        .map(|it| it.url_revision)
+        .max()
+        .unwrap_or(0);
     decision.receivers = endpoints
         .iter()
+        .filter(|it| !it.is_in_policy())
         .map(|it| receiver_digest(&it.url))
         .collect();
     let accepted = &settings.restore.accept_loss;

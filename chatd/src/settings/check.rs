@@ -196,6 +196,22 @@ fn apps(settings: &Settings, wrong: &mut impl FnMut(&str)) {
     if push.vapid_key_file.is_some() && !push.contact.as_ref().is_some_and(is_contact) {
         wrong("`push.vapid_key_file` needs `push.contact`, such as mailto:ops@example.com");
     }
+    let mut known = std::collections::BTreeSet::new();
+    for it in &push.credentials {
+        let app = &it.app;
+        if !it.is_apns_complete() {
+            wrong(&format!(
+                "`push.credentials` of the app {app:?} needs all of apns_key_file, apns_key_id, apns_team_id and apns_topic"
+            ));
+        }
+        for (provider, key) in [("APNs", &it.apns_key_file), ("FCM", &it.fcm_key_file)] {
+            if key.is_some() && !known.insert((app, &it.name, provider)) {
+                wrong(&format!(
+                    "`push.credentials` has two {provider} keys for the app {app:?}: give them different names"
+                ));
+            }
+        }
+    }
     let apns = [&push.apns_key_id, &push.apns_team_id, &push.apns_topic];
     if apns
         .iter()

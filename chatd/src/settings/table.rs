@@ -1,5 +1,6 @@
 //! The table of all settings: name, type, default, unit, bound and what it is for.
 
+use super::push_credentials::PushCredentials;
 use std::{net::SocketAddr, path::PathBuf};
 
 use ipnet::IpNet;
@@ -264,6 +265,9 @@ settings! {{
         /// The apps to which the APNs and FCM credentials belong. Without it they serve every app. The devices of
         /// other apps are reported in the `push.needed` webhook.
         native_apps: Vec<String> = "", "", words("names, separated by commas");
+        /// The credentials of single apps, which replace those above. An entry has `app`, optionally `name`, and
+        /// `fcm_key_file` or the `apns_` settings, as in `app=shop; fcm_key_file=/keys/shop.json`.
+        credentials: Vec<PushCredentials> = "", "", words("entries like app=shop; fcm_key_file=/keys/shop.json, separated by commas");
         /// Whether APNs and FCM notifications show the start of the text, which the providers can then read.
         native_preview: bool = "true", "", words("true or false");
     }

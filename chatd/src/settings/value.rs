@@ -1,5 +1,6 @@
 //! The value types of settings: how each is parsed from text, and its bounds.
 
+use super::push_credentials::PushCredentials;
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
@@ -159,6 +160,12 @@ impl Value for IpNet {
         let text = raw.text()?;
         let alone = || text.parse::<IpAddr>().ok().map(Self::from);
         text.parse().ok().or_else(alone)
+    }
+}
+
+impl Value for PushCredentials {
+    fn read(raw: &Raw, _: Bound) -> Option<Self> {
+        raw.text()?.parse().ok()
     }
 }
 

@@ -48,7 +48,7 @@ tokio::task_local! {
 /// A handle for requests to shards. It is cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Caller {
-    sessions: Arc<Sessions>,
+    pub(crate) sessions: Arc<Sessions>,
     pub(crate) shards: Shards,
     /// The pinned shard map, or `None` if the handle always uses the newest.
     pinned: Option<Arc<ShardMap>>,
@@ -226,14 +226,14 @@ impl Caller {
     }
 
     /// Makes a call once, and waits for any answer for at most `patience`.
-    pub(crate) async fn wait(&self, shard: ShardId, call: Call, patience: Duration) {
-        drop(
-            self.attempt(
-                |origin| Ok(service(&self.map(), shard, origin, &call)),
-                patience,
-            )
-            .await,
-        );
+    pub(crate) async fn wait(
+        &self,
+        shard: ShardId,
+        call: Call,
+        patience: Duration,
+    ) -> Option<Reply> {
+        let build = |origin| Ok(service(&self.map(), shard, origin, &call));
+        reply_of(self.attempt(build, patience).await.ok()??).ok()
     }
 
     /// Makes one attempt. Each has a mailbox of its own, so a late answer to an earlier one is dropped.

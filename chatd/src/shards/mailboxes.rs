@@ -6,6 +6,8 @@
 //! session is closed as SLOW_CONSUMER; its events remain in the inbox. Credits keep well-behaved
 //! clients below the bounds.
 
+use chat_proto::error::Refusal;
+use std::collections::BTreeMap;
 use std::{
     cmp::Reverse,
     collections::{BTreeSet, HashMap},
@@ -220,6 +222,18 @@ impl Sessions {
             sum > most_bytes
         });
         all.into_iter().map(|(_, session)| session).collect()
+    }
+
+    /// Closes the sessions of some apps.
+    pub(crate) fn close_apps<'a>(&self, apps: impl Iterator<Item = (&'a str, Refusal)>) {
+        let apps = BTreeMap::from_iter(apps.map(|(app, refusal)| (app_hash(app), refusal)));
+        if !apps.is_empty() {
+            self.each(|mailbox| {
+                if let Some(refusal) = apps.get(&mailbox.app()) {
+                    self.send(mailbox.session(), ToSession::Close(refusal.clone()));
+                }
+            });
+        }
     }
 
     /// The number of open sessions.

@@ -2,8 +2,9 @@
 //! text.
 //!
 //! Labels come from fixed sets (transports, close reasons, shard threads, shards and nodes) and never
-//! from clients, so the number of series is bounded. Only `throttled` names apps, of which it keeps a few.
+//! from clients, so the number of series is bounded. A metric that names apps keeps only the busiest.
 
+mod app_usage;
 mod apps;
 mod backups;
 mod catalog;
@@ -40,6 +41,7 @@ metrics! {
         /// Why clients were refused, for the log and the admin API. It is not a Prometheus metric.
         pub(crate) refusals: Refusals = Refusals::default();
         /// What is wrong with APNs and FCM, for the diagnosis.
+        pub(crate) app_usage: app_usage::AppUsage = app_usage::AppUsage::default();
         pub(crate) push_problems: Problems = Problems::default();
         /// Which push services refuse their devices, for the diagnosis.
         pub(crate) push_failures: PushFailures = PushFailures::default();

@@ -133,6 +133,9 @@ pub(crate) struct GroupChange {
 pub(crate) struct Reaction {
     emoji: String,
     count: u32,
+    /// The user whose history is read is one of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mine: Option<bool>,
 }
 
 /// A message or a change of a group. In a webhook it can also be an edit, a deletion or a reaction.
@@ -195,6 +198,7 @@ impl From<frame::Event> for Event {
         let reaction = |it: frame::Reaction| Reaction {
             emoji: it.emoji,
             count: it.count,
+            mine: it.mine.then_some(true),
         };
         let mut details = Details {
             edited_ms: Some(event.edited_ms).filter(|ms| *ms > 0),

@@ -10,10 +10,12 @@ mod delivery;
 pub(crate) mod hook;
 pub(crate) mod native;
 mod notifier;
+mod on_demand;
 mod order;
 pub(crate) mod payload;
 mod pushed;
 pub(crate) mod signature;
+pub(crate) mod subscriptions;
 mod throttle;
 pub(crate) mod web_push;
 mod window;
@@ -23,7 +25,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use arc_swap::ArcSwap;
 use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::base::level::Feature;
-use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::queues::Purge;
 use chatd_core::schema::rows::queue::{PUSH_QUEUE, QueueState};
@@ -91,13 +92,20 @@ impl Dispatcher {
                 continue;
             };
             let targets = self.targets.load_full();
+            let fixed = targets.values().filter(|it| !it.endpoint.is_in_policy());
+            let fixed = Vec::from_iter(fixed.map(|it| it.endpoint.id));
             for shard in self.led_shards() {
                 let push = || tokio::spawn(Arc::clone(&self).notify(shard));
                 // The devices in a restored copy belong to its source.
                 if !standing.provenance.role().acts_as_copy() {
                     lanes.entry((shard, PUSH_QUEUE)).or_insert_with(push);
                 }
-                for queue in targets.keys().copied() {
+                if fixed.len() < targets.len() {
+                    let starter = || tokio::spawn(on_demand::run(Arc::clone(&self), shard));
+                    // No queue has the id 0.
+                    lanes.entry((shard, 0)).or_insert_with(starter);
+                }
+                for queue in fixed.iter().copied() {
                     let lane = || tokio::spawn(Delivery::run(Arc::clone(&self), shard, queue));
                     lanes.entry((shard, queue)).or_insert_with(lane);
                 }
@@ -107,19 +115,23 @@ impl Dispatcher {
 
     /// Follows the endpoints. While shard 0 has no leader, the last known ones stay in use.
     pub(crate) async fn follow_endpoints(self: Arc<Self>) {
+        let (mut revision, mut provenance) = (None, None);
         loop {
             sleep(REFRESH).await;
-            if let Ok(Reply::Endpoints { mut endpoints, .. }) =
-                self.caller.call(SYSTEM, Call::Peek(Query::Endpoints)).await
-                && let Ok(standing) = self.ownership.standing(&self.caller).await
+            let Ok(standing) = self.ownership.standing(&self.caller).await else {
+                continue;
+            };
+            let known = revision.filter(|_| provenance.as_ref() == Some(&standing.provenance));
+            if let Ok(Some((newer, mut endpoints))) = subscriptions::all(&self.caller, known).await
             {
                 self.hooks.follow(&endpoints, &standing);
-                endpoints.retain(|it| standing.may_call(&it.url));
+                endpoints.retain(|it| standing.may_call(it));
                 let known = self.targets.load_full();
                 let targets = endpoints
                     .into_iter()
                     .map(|it| (it.id, self.webhooks.target(known.get(&it.id), it)));
                 self.targets.store(Arc::new(targets.collect()));
+                (revision, provenance) = (newer, Some(standing.provenance.clone()));
             }
         }
     }

@@ -14,7 +14,7 @@ impl Client {
     /// [`RequestError`], with UNSUPPORTED for Web Push on a server that has no VAPID key.
     pub async fn push_subscribe(&self, to: To) -> Result<(), RequestError> {
         let subscribe = frame::PushSubscribe { to: Some(to) };
-        done(self.ask(Body::PushSubscribe(subscribe.into())).await?)
+        done(self.ask(Body::PushSubscribe(subscribe)).await?)
     }
 
     /// Removes the device's subscription, if it has one.

@@ -7,6 +7,7 @@
 //! Node, replica and cluster IDs are 16 hexadecimal digits. Shard 0 is the system shard.
 
 mod api_keys;
+mod apps;
 mod backups;
 mod bootstrap;
 mod cluster;
@@ -26,6 +27,7 @@ mod split;
 mod status;
 
 pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, MODERATION_SCOPE};
+pub use apps::{App, AppLimits, Apps};
 pub use backups::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, BackupStatus,
     BackupVerification, Backups, ClusterRole, PromoteRequest,

@@ -81,8 +81,11 @@ pub(crate) fn settings(cluster: &Cluster) -> Value {
     for (key, value) in spec.push.iter().flat_map(native_push::settings) {
         settings[key] = value;
     }
-    for file in key_files(cluster) {
-        settings[file.setting] = format!("/etc/chatd/{}/{}", file.volume, file.name).into();
+    for file in key_files(cluster)
+        .iter()
+        .filter(|it| it.setting.contains('.'))
+    {
+        settings[&file.setting] = file.path().into();
     }
     settings
 }

@@ -41,6 +41,7 @@ const MANAGED: &[(&str, Option<&str>)] = &[
     ("push.apns_topic", Some("push.apns.topic")),
     ("push.fcm_key_file", Some("push.fcm.keySecretRef")),
     ("push.native_apps", Some("push.nativeApps")),
+    ("push.credentials", Some("push.credentials")),
     ("push.native_preview", Some("push.nativePreview")),
     ("edge.web", Some("web.enabled")),
     ("media.url", Some("media.bucket.url")),

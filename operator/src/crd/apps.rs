@@ -101,9 +101,35 @@ pub struct Push {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(inner(length(min = 1)))]
     pub native_apps: Vec<String>,
+    /// The APNs and FCM credentials of single apps, which replace `apns` and `fcm` for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 200))]
+    pub credentials: Vec<PushCredentials>,
     /// Whether APNs and FCM notifications show the start of the text, which the providers can then read. The default is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub native_preview: Option<bool>,
+}
+
+/// The push credentials of one app. It has `apns`, `fcm` or both.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[schemars(extend("x-kubernetes-validations" = [{
+    "rule": "has(self.apns) || has(self.fcm)",
+    "message": "An entry of push.credentials needs apns or fcm."
+}]))]
+pub struct PushCredentials {
+    /// The app.
+    #[schemars(length(max = 128), regex(pattern = r"^[^;]+$"))]
+    pub app: String,
+    /// The name that a device gives after its provider, as in `apns:sandbox`. Without it, the credentials serve the devices that give none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), regex(pattern = r"^[-A-Za-z0-9._]+$"))]
+    pub name: Option<String>,
+    /// The credentials for iOS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apns: Option<Apns>,
+    /// The credentials for Android.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fcm: Option<Fcm>,
 }
 
 /// The credentials of an iOS app.

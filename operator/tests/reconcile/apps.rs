@@ -209,3 +209,28 @@ async fn a_missing_native_push_key_is_named_and_restarts_no_pod() {
     assert_eq!(rig.restarts().len(), 3);
     assert!(config(&rig)["push"]["apns_url"].is_null());
 }
+
+#[tokio::test]
+async fn each_app_can_have_push_credentials_of_its_own() {
+    let mut rig = Rig::running().await;
+    put_push_keys(&rig);
+    let credentials = json!([{"app": "shop", "fcm": fcm("fcm.json")}, {"app": "shop", "name": "beta", "apns": apns("apns.p8")}]);
+    rig.change(json!({"push": {"credentials": credentials}}))
+        .await;
+    let (fcm, apns) = (
+        "/etc/chatd/fcm-key-0/key.json",
+        "/etc/chatd/apns-key-1/key.p8",
+    );
+    let expected = [
+        format!("app=shop; fcm_key_file={fcm}"),
+        format!(
+            "app=shop; name=beta; apns_key_file={apns}; apns_key_id=0123456789; apns_team_id=DEF123GHIJ; apns_topic=com.example.chat; apns_url=https://api.push.apple.com"
+        ),
+    ];
+    assert_eq!(config(&rig)["push"], json!({"credentials": expected}));
+    assert_eq!(
+        [fcm, apns].map(|it| mounted_at(&rig, &it.into())),
+        ["push-keys/fcm.json", "push-keys/apns.p8"]
+    );
+    assert_eq!(rig.restarts().len(), 3);
+}

@@ -369,6 +369,16 @@ fn the_limits_in_the_page_are_those_of_the_code() {
             "LIMIT_EXCEEDED",
         ),
         (
+            "reactions of one user to a group's message",
+            limits::OWN_REACTIONS as u64,
+            "LIMIT_EXCEEDED",
+        ),
+        (
+            "bytes of a signal's data",
+            limits::SIGNAL_BYTES as u64,
+            "CONTENT_TOO_LARGE",
+        ),
+        (
             "users whom a user blocks",
             limits::BLOCKED_USERS.into(),
             "LIMIT_EXCEEDED",

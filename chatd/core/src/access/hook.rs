@@ -1,5 +1,6 @@
 //! Enforces at a shard what a session and its app's hook have decided about a request.
 
+use crate::schema::rows::policy::{Policy, load_policy};
 use chat_proto::error::{Code, Refusal};
 
 use crate::schema::command::veto::Veto;
@@ -16,10 +17,8 @@ pub(crate) fn check_verdict(
     if let Some(veto) = veto {
         return Err(Refusal::from(veto).into());
     }
-    let mut hooks = shard.settings().into_iter().flat_map(|it| &it.webhooks);
     if let Some(kind) = missed_hook
-        && hooks.any(|it| it.events & kind.bit() != 0)
-        && !find_subscribers(shard, app, kind).is_empty()
+        && !find_subscribers(shard, app, kind)?.is_empty()
     {
         return refuse(
             Code::Unavailable,
@@ -30,10 +29,20 @@ pub(crate) fn check_verdict(
 }
 
 /// The queues of the endpoints that subscribe to a type of event in an app.
-pub(crate) fn find_subscribers(shard: &View<'_>, app: &str, kind: EventKind) -> Vec<u64> {
+pub(crate) fn find_subscribers(shard: &View<'_>, app: &str, kind: EventKind) -> Stepped<Vec<u64>> {
+    let is_wanted = |events: u32| events & kind.bit() != 0;
+    let Some(settings) = shard.settings().filter(|it| {
+        is_wanted(it.policy_events) || it.webhooks.iter().any(|hook| is_wanted(hook.events))
+    }) else {
+        return Ok(Vec::new());
+    };
     let app = Subscription::hash_of(app);
-    let all = shard.settings().into_iter().flat_map(|it| &it.webhooks);
-    all.filter(|it| it.app == app && it.events & kind.bit() != 0)
-        .map(|it| it.queue)
-        .collect()
+    let policy = if is_wanted(settings.policy_events) {
+        load_policy(shard, app)?
+    } else {
+        Policy::default()
+    };
+    let all = settings.webhooks.iter().chain(policy.subscriptions());
+    let wanted = all.filter(|it| it.app == app && is_wanted(it.events));
+    Ok(wanted.map(|it| it.queue).collect())
 }

@@ -101,6 +101,19 @@ pub enum Call {
         /// The [`Batch::version`] that the caller has seen.
         version: u64,
     },
+    /// Like `Watch`, for all idle queues of policies. The reply is [`Reply::Started`].
+    WatchIdle,
+}
+
+/// A page of a list that seldom changes. It has up to `MAX_BATCH` items.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct PageFrom {
+    /// The revision that the caller has, at which the page is empty.
+    #[prost(uint64, optional, tag = "1")]
+    pub known: Option<u64>,
+    /// The lowest id.
+    #[prost(fixed64, tag = "2")]
+    pub from: u64,
 }
 
 impl Call {
@@ -110,7 +123,16 @@ impl Call {
             Self::Settle(it) if it.outcomes.iter().any(|it| !it.results.is_empty()) => {
                 Feature::Backend
             }
-            Self::Signal { .. } | Self::Read(Query::Support(_)) => Feature::Backend,
+            Self::Policy(it) if it.limits.is_some() || it.webhooks.is_some() => Feature::Backend,
+            Self::Signal { .. }
+            | Self::WatchIdle
+            | Self::Peek(Query::EndpointPage { .. } | Query::Policies(_))
+            | Self::Read(
+                Query::Support(_)
+                | Query::EndpointPage { .. }
+                | Query::Policies(_)
+                | Query::Apps { .. },
+            ) => Feature::Backend,
             Self::ClaimTokens(_)
             | Self::Read(Query::UnclaimedTokens)
             | Self::Peek(Query::UnclaimedTokens)
@@ -215,6 +237,20 @@ pub enum Query {
     ExpiredBefore,
     /// A user's devices, and the delivery of a message.
     Support(support::SupportQuery),
+    /// Some endpoints, at shard 0.
+    EndpointPage {
+        /// The hash of the only app, all of whose endpoints are read.
+        app: Option<u64>,
+        /// The page.
+        page: PageFrom,
+    },
+    /// This shard's policies, by the hash of their apps.
+    Policies(PageFrom),
+    /// Some of the apps that have a user or a group in this shard.
+    Apps {
+        /// The lowest hash of an app.
+        from: u64,
+    },
     /// The state of all queues.
     Queues,
     /// The events of a queue whose next attempt is due.
@@ -252,6 +288,22 @@ pub enum Reply {
     Backups(Box<Backups>),
     /// What the users of an app may do.
     Policy(policy::Policy),
+    /// A page of policies.
+    Policies {
+        /// The shard's count of changes.
+        revision: u64,
+        /// The policies.
+        policies: Vec<policy::Policy>,
+    },
+    /// A page of apps.
+    Apps {
+        /// Their names.
+        names: Vec<String>,
+        /// Where the next page begins.
+        next: Option<u64>,
+    },
+    /// The queues that have got work.
+    Started(Vec<u64>),
     /// Unresolved reports.
     Reports(Reports),
     /// A shard's part of a list.

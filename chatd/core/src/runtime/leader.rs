@@ -231,7 +231,6 @@ impl<S: ShardStore> Leading<'_, S> {
             level: state.level(),
             epoch: state.epoch(),
             generation: state.generation(),
-            webhooks: state.settings.as_ref().map_or(0, |it| it.webhooks.len()),
             readiness: state.check_ready(),
             now: shared.now,
             map: &shared.settings.map,

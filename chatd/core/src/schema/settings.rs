@@ -110,6 +110,12 @@ pub struct Settings {
     /// reads its app's policy only if that bit is set. Each shard sets the bits when it gets a policy.
     #[prost(fixed64, tag = "70")]
     pub restricted_apps: u64,
+    /// One bit for each type of event to which a policy in this shard has ever subscribed. Other events read no policy.
+    #[prost(uint32, tag = "71")]
+    pub policy_events: u32,
+    /// Counts this shard's changes of the policies that have limits or webhooks.
+    #[prost(uint64, tag = "72")]
+    pub policy_changes: u64,
     /// The last order that has sealed or unsealed this shard. Like the map, it never comes from another shard.
     #[prost(message, optional, boxed, tag = "80")]
     pub seal: Option<Box<SplitOrder>>,
@@ -198,6 +204,8 @@ impl Settings {
             seal: self.seal.clone(),
             level: self.level.max(new.level),
             restricted_apps: self.restricted_apps | new.restricted_apps,
+            policy_events: self.policy_events,
+            policy_changes: self.policy_changes,
             backup_begun: self.backup_begun.max(new.backup_begun),
             backup_ended: self.backup_ended.max(new.backup_ended),
             webhooks: webhooks.webhooks.clone(),

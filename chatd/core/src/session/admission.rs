@@ -69,13 +69,15 @@ impl Session {
     pub(super) fn settle_units(&mut self, now: Now, charged: u32, cost: u32) {
         self.rate_limiter
             .settle(&self.settings.limits, now, charged, cost);
-        if let Some(identity) = &self.identity {
+        if let (Some(identity), Some(usage)) = (&self.identity, &self.usage) {
+            usage.settle(charged, cost);
             let apps = &self.settings.apps;
             apps.settle(&identity.app, now.mono_ms, charged, cost);
         }
     }
 
     pub(crate) fn refuse(&self, req: u32, refusal: Refusal, out: &mut Vec<Output>) {
+        self.usage.iter().for_each(|it| it.count_refusal());
         self.write_frame(&refusal.to_frame(req), false, out);
     }
 
@@ -86,6 +88,7 @@ impl Session {
         refusal: &Refusal,
         out: &mut Vec<Output>,
     ) {
+        self.usage.iter().for_each(|it| it.count_refusal());
         let mut frame = refusal.to_frame(req);
         if let (Some(Body::Error(error)), Some(id)) = (&mut frame.body, id) {
             error.client_msg_id = Bytes::copy_from_slice(&id.0);

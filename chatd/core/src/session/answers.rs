@@ -224,6 +224,9 @@ impl Session {
             Waiting::Operation { .. } => pending.charged,
             _ => return,
         };
+        if !sent.duplicate {
+            self.usage.iter().for_each(|it| it.count_message());
+        }
         self.rate_limiter.made_inboxes(inboxes);
         self.settle(now, pending, cost);
         self.write(req, Body::Sent(sent), out);

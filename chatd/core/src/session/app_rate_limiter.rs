@@ -3,6 +3,9 @@
 //!
 //! Known limit: an app whose clients all connect to one node gets only that node's share.
 
+use super::usage::Usages;
+use crate::schema::rows::policy::AppLimits;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -15,6 +18,8 @@ use crate::rpc::cost;
 
 /// An app's burst, in seconds of its rate.
 const BURST_S: u64 = 2;
+/// How long the clients of a suspended app wait before they connect again.
+const SUSPENDED_RETRY_MS: u32 = 30_000;
 /// Full buckets are removed when there are more buckets than this, or twice as many as the last sweep left.
 /// A full bucket equals a new one.
 const FORGET_FROM: usize = 1024;
@@ -24,12 +29,18 @@ const FORGET_FROM: usize = 1024;
 pub struct AppRateLimiter {
     /// The cluster-wide rate in units per second. 0 means no limit.
     units: u64,
+    /// Whether some app has limits of its own.
+    has_own: AtomicBool,
     buckets: Mutex<Buckets>,
+    /// What the apps have used.
+    pub usage: Usages,
 }
 
 #[derive(Debug, Default)]
 struct Buckets {
     by_app: BTreeMap<String, Bucket>,
+    /// The limits of single apps.
+    own: BTreeMap<String, AppLimits>,
     /// The number of other live nodes.
     other_nodes: u64,
     /// How many buckets the last sweep left.
@@ -42,8 +53,35 @@ impl AppRateLimiter {
     pub fn new(sends_per_second: u32) -> Self {
         Self {
             units: u64::from(sends_per_second) * u64::from(cost::SEND),
-            buckets: Mutex::default(),
+            ..Self::default()
         }
+    }
+
+    /// Replaces the limits of single apps.
+    pub fn set_own(&self, limits: impl Iterator<Item = AppLimits>) {
+        let limits = limits.filter(|it| it.suspended() || it.sends_per_second() > 0);
+        let own = limits.map(|it| (it.name.clone(), it)).collect();
+        let mut buckets = self.lock();
+        buckets.own = own;
+        self.has_own.store(!buckets.own.is_empty(), Relaxed);
+    }
+
+    /// Refuses a suspended app. Its clients keep their unsent messages, and try again later.
+    ///
+    /// # Errors
+    /// UNAVAILABLE.
+    pub fn check_not_suspended(&self, app: &str) -> Result<(), Refusal> {
+        if self.has_own.load(Relaxed) && self.lock().own.get(app).is_some_and(AppLimits::suspended)
+        {
+            return Err(Refusal {
+                retry_after_ms: Some(SUSPENDED_RETRY_MS),
+                ..Refusal::new(
+                    Code::Unavailable,
+                    "the server's operator has suspended this app",
+                )
+            });
+        }
+        Ok(())
     }
 
     /// Sets the number of live nodes, including this one.
@@ -76,12 +114,9 @@ impl AppRateLimiter {
     /// The part of an estimated cost that a backend pays in advance. It is at most a quarter of the burst, so that a
     /// high estimate refuses none of the app's users.
     #[must_use]
-    pub fn advance(&self, estimate: u32) -> u32 {
-        if self.units == 0 {
-            return estimate;
-        }
-        let most = self.rate(&self.lock()).burst / 4;
-        estimate.min(u32::try_from(most).unwrap_or(u32::MAX))
+    pub fn advance(&self, app: &str, estimate: u32) -> u32 {
+        let most = self.rate(&self.lock(), app).map(|it| it.burst / 4);
+        estimate.min(most.and_then(|it| it.try_into().ok()).unwrap_or(u32::MAX))
     }
 
     /// Admits a request of the server API that counts as this many SENDs, and charges it.
@@ -123,26 +158,35 @@ impl AppRateLimiter {
         now_ms: u64,
         act: impl FnOnce(&mut Bucket, Rate) -> T,
     ) -> Option<T> {
-        if self.units == 0 {
+        if self.units == 0 && !self.has_own.load(Relaxed) {
             return None;
         }
         let buckets = &mut *self.lock();
-        let rate = self.rate(buckets);
+        let rate = self.rate(buckets, app)?;
         if let Some(bucket) = buckets.by_app.get_mut(app) {
             return Some(act(bucket, rate));
         }
         if buckets.by_app.len() >= FORGET_FROM.max(2 * buckets.left) {
-            buckets.by_app.retain(|_, it| !it.is_full(rate, now_ms));
+            let mut all = std::mem::take(&mut buckets.by_app);
+            all.retain(|app, it| {
+                self.rate(buckets, app)
+                    .is_some_and(|rate| !it.is_full(rate, now_ms))
+            });
+            buckets.by_app = all;
             buckets.left = buckets.by_app.len();
         }
         let new = buckets.by_app.entry(app.to_owned());
         Some(act(new.or_insert(Bucket::full(rate, now_ms)), rate))
     }
 
-    /// This node's part of the limit.
-    fn rate(&self, buckets: &Buckets) -> Rate {
-        let part = self.units.div_ceil(1 + buckets.other_nodes);
-        Rate::per_second(part, BURST_S * part)
+    /// This node's part of an app's limit, if it has one.
+    fn rate(&self, buckets: &Buckets, app: &str) -> Option<Rate> {
+        let units = match buckets.own.get(app).map_or(0, AppLimits::sends_per_second) {
+            0 => self.units,
+            sends => u64::from(sends) * u64::from(cost::SEND),
+        };
+        let part = units.div_ceil(1 + buckets.other_nodes);
+        (part > 0).then(|| Rate::per_second(part, BURST_S * part))
     }
 
     fn lock(&self) -> MutexGuard<'_, Buckets> {
@@ -166,7 +210,7 @@ mod tests {
     fn the_estimates_of_a_batch_refuse_no_user() {
         let apps = AppRateLimiter::new(10);
         while apps.passes_in_bulk("app", 0).is_ok() {
-            apps.settle("app", 0, 0, apps.advance(1_000 * cost::SEND));
+            apps.settle("app", 0, 0, apps.advance("app", 1_000 * cost::SEND));
         }
         assert!(apps.passes("app", 0).is_ok());
     }

@@ -125,6 +125,12 @@ impl Session {
             let ended = "the token has expired: connect with a new one";
             return self.end(Refusal::new(Code::TokenExpired, ended), out);
         }
+        let apps = &self.settings.apps;
+        if let Err(refusal) = apps.check_not_suspended(&identity.app) {
+            apps.usage.with(&identity.app, |it| it.count_refusal());
+            return self.end(refusal, out);
+        }
+        self.usage = Some(apps.usage.hold(&identity.app));
         self.device = device;
         let limit = self.settings.limits.event_credits;
         let event_credits = hello.event_credits.unwrap_or(limit).min(MAX_CREDITS);

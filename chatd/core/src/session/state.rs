@@ -48,6 +48,8 @@ pub struct Session {
     pub(crate) salts: Salts,
     /// The client's identity, once it is authenticated.
     pub(crate) identity: Option<Box<Identity>>,
+    /// The counters of that identity's app.
+    pub(super) usage: Option<Arc<super::usage::Usage>>,
     pub(crate) device: DeviceId,
     /// When the token expires, on the monotonic clock.
     pub(super) expires_at_ms: u64,
@@ -130,6 +132,7 @@ impl Session {
                 drawn: 0,
             },
             identity: None,
+            usage: None,
             device: DeviceId(0),
             expires_at_ms: u64::MAX,
             expiry_told: false,

@@ -196,6 +196,8 @@ pub(crate) enum Notice {
         queue: u64,
         /// The queue's new version.
         version: u64,
+        /// Whether it is a queue of a policy that was idle, and so has no dispatcher.
+        starts: bool,
     },
 }
 

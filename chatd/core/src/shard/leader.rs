@@ -24,7 +24,6 @@ pub(crate) struct LeaderContext<'a, S> {
     pub(crate) level: Level,
     pub(crate) epoch: u32,
     pub(crate) generation: u32,
-    pub(crate) webhooks: usize,
     /// The refusal of all requests while the shard cannot serve.
     pub(crate) readiness: Result<(), Refusal>,
     pub(crate) now: Now,

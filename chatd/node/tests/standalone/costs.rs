@@ -101,7 +101,6 @@ fn populated() -> (Node, Vec<u64>) {
             let to = Some(push_subscribe::To::Native(frame::NativePush {
                 provider,
                 token,
-                credentials: String::new(),
             }));
             node.ask(session, Body::PushSubscribe(frame::PushSubscribe { to }));
             node.ask(session, block(&name(30)));

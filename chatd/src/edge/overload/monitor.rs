@@ -1,5 +1,6 @@
 //! Measures the overload signals of a running node, and applies the actions that the policy chooses.
 
+use crate::telemetry::metrics::Metrics;
 use std::{fs, io, sync::Arc, time::Duration};
 
 use chat_proto::error::{Code, Refusal};
@@ -68,7 +69,7 @@ pub(crate) struct Watched {
 const MIN_BUDGET_BYTES: u64 = 72 << 20;
 
 /// Checks the overload signals forever. `cap_bytes` is `edge.memory_bytes`.
-pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
+pub(crate) async fn watch(watched: Watched, metrics: Arc<Metrics>, cap_bytes: u64) {
     let cap = memory_budget_bytes(cap_bytes);
     tracing::info!(memory_bytes = cap, "the memory budget is set");
     if cap < cap_bytes {
@@ -111,7 +112,14 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
             let level = overload.level(of);
             if told.record_level(level) {
                 let pressure = of.name();
-                tracing::warn!(pressure, ?level, ?measured, "overload level changed");
+                let top_app = metrics.app_usage.top_app();
+                tracing::warn!(
+                    pressure,
+                    ?level,
+                    ?measured,
+                    top_app,
+                    "overload level changed"
+                );
             }
         }
         let spent = wants.then(|| {

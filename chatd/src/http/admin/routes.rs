@@ -3,6 +3,7 @@
 
 mod admission;
 mod api_keys;
+mod apps;
 mod backups;
 mod body;
 mod bootstrap;
@@ -96,6 +97,7 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
         ))
         .routes(routes!(api_keys::list_api_keys, api_keys::create_api_key))
         .routes(routes!(api_keys::revoke_api_key))
+        .routes(routes!(apps::list_apps, apps::set_app_limits))
         .routes(routes!(openapi_document))
         .split_for_parts();
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));

@@ -128,14 +128,39 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
         }
     }
     check_name("app", &context.app)?;
+    let limiter = &api.backends.limiter;
+    let count = |_: &_| limiter.usage.with(&context.app, |it| it.count_refusal());
+    if !only_reads_or_removes(parts)
+        && let Err(refusal) = limiter.check_not_suspended(&context.app).inspect_err(count)
+    {
+        return forbidden(
+            "APP_SUSPENDED",
+            format!("{}: it can only read and remove", refusal.message),
+        );
+    }
     Payer::begin(&context.app, is_batch(parts));
     // Only a valid key is charged, so nobody else can use up an app's limit or observe it.
     let length = parts.headers.get(header::CONTENT_LENGTH);
     let body_bytes = length.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
     let cost = 1 + body_bytes.unwrap_or(0) / 1024;
     let admitted = api.rate_limiter.admit(&context.app, clock::mono_ms(), cost);
-    admitted.map_err(|refusal| Error::rate_limited(refusal.retry_after_ms.unwrap_or(0)))?;
+    admitted
+        .inspect_err(count)
+        .map_err(|refusal| Error::rate_limited(refusal.retry_after_ms.unwrap_or(0)))?;
     Ok(context)
+}
+
+/// Whether a suspended app may use the route, so that it can be moderated, exported and deleted.
+fn only_reads_or_removes(parts: &Parts) -> bool {
+    let route = parts
+        .extensions
+        .get::<MatchedPath>()
+        .map_or("", MatchedPath::as_str);
+    matches!(parts.method.as_str(), "GET" | "HEAD" | "DELETE")
+        || route.contains("/sanctions/")
+        || ["/erasures", "/message-deletions", "/discard"]
+            .iter()
+            .any(|it| route.ends_with(it))
 }
 
 /// Whether the route takes many items, which are paced.

@@ -12,13 +12,13 @@ use axum::{
 };
 use serde_json::json;
 
-use super::state::Api;
 use crate::{edge::page::media_type, settings::Settings};
 
 const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
 
 /// Where the console finds the files of messages.
 pub(crate) struct Console {
+    dev: bool,
     /// `media.public_url`. Without it, files are at this scheme and port of the console's host.
     public_url: Option<String>,
     client_port: (&'static str, u16),
@@ -37,6 +37,7 @@ impl Console {
             "https"
         };
         Self {
+            dev: settings.dev,
             public_url: settings
                 .media
                 .public_url
@@ -70,29 +71,30 @@ impl Console {
     }
 }
 
-pub(super) fn routes() -> Router<Arc<Api>> {
+pub(super) fn routes<S>(console: Arc<Console>) -> Router<S> {
     // The page's links are relative, so that a proxy can serve it below a prefix.
     let redirect = async || (StatusCode::OK, [(header::REFRESH, "0; url=console/")]);
     Router::new()
         .route("/console", get(redirect))
         .route("/console/", get(serve))
         .route("/console/{file}", get(serve))
+        .with_state(console)
 }
 
-async fn serve(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMap) -> Response {
+async fn serve(State(console): State<Arc<Console>>, uri: Uri, headers: HeaderMap) -> Response {
     let path = match uri.path().strip_prefix("/console").unwrap_or_default() {
         "/" => "/index.html",
         path => path,
     };
-    let files_url = api.console.files_url(&headers);
+    let files_url = console.files_url(&headers);
     let body = match FILES.iter().find(|it| it.0 == path) {
         Some((_, body)) => body.to_vec(),
-        None if path == "/config.json" => json!({"dev": api.dev, "files_url": files_url})
+        None if path == "/config.json" => json!({"dev": console.dev, "files_url": files_url})
             .to_string()
             .into(),
         None => return StatusCode::NOT_FOUND.into_response(),
     };
-    let files = format!("{files_url}/ {}", api.console.media_origins.join(" "));
+    let files = format!("{files_url}/ {}", console.media_origins.join(" "));
     // Reported text is hostile, so no string can become markup, and nothing loads from another host.
     let policy = format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {files}; \

@@ -54,6 +54,9 @@ pub(super) struct Conversation {
     unread: u64,
     /// Those of them that mention the user, counted up to 100.
     mentions: u32,
+    /// The time of the newest message that the user has read, in ms since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seen_ms: Option<u64>,
     /// The newest message or change, unless all have expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -86,6 +89,7 @@ impl From<frame::Conversation> for Conversation {
             encrypted: it.encrypted,
             unread: it.unread,
             mentions: it.mentions,
+            seen_ms: (it.seen_up_to > 0).then(|| chat_proto::ids::MsgId(it.seen_up_to).unix_ms()),
             last_event: it.last_event.map(|event| Event::from(*event)),
         }
     }

@@ -30,6 +30,9 @@ pub(super) struct Group {
     /// The number of members.
     members: u32,
     channel: bool,
+    /// It is end-to-end encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encrypted: Option<bool>,
     permissions: GroupPermissions,
     /// The app's own id, if the group has one.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -378,6 +381,7 @@ pub(super) fn group_of(answer: Body) -> Result<Json<Group>, Error> {
         name: state.name,
         members: state.members,
         channel: state.channel,
+        encrypted: (state.epoch > 0).then_some(true),
         external_id: state.external_id,
         custom: state.custom,
         avatar_url: state.avatar_url,

@@ -1,18 +1,13 @@
 //! The routes for the permissions of an app and of its groups.
 
-use std::time::Duration;
+use crate::workers::apps;
 
 use axum::{Extension, Json, body::Bytes};
-use chat_proto::{
-    frame::{self, Body},
-    ids::InboxKey,
-};
+use chat_proto::frame::{self, Body};
 use chatd_core::base::level::Feature;
-use chatd_core::rpc::service::{Call, Query, Reply};
-use chatd_core::schema::command::permissions::{PolicyChange, home_of};
+use chatd_core::schema::command::permissions::PolicyChange;
 use chatd_core::schema::rows::policy::{Policy, Right};
 use chatd_core::schema::settings::subscription::Subscription;
-use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -20,13 +15,9 @@ use super::access::{Access, GROUPS_WRITE, USERS_READ, USERS_WRITE};
 use super::error::Error;
 use super::groups::{self, Group};
 use super::input::{self, Context, id_bytes};
-use crate::shards::caller::unexpected;
 use crate::telemetry::logging::audit::Detail;
 use crate::workers::app_json::permissions::GroupPermissions;
 use crate::workers::erasure::SERVER_NAME;
-
-/// How often a shard is asked whether it has a new policy.
-const SPREAD_POLL: Duration = Duration::from_millis(20);
 
 /// What the users of an app may do. Everything is allowed by default, and the backend always may. A
 /// request changes the fields that it has.
@@ -83,8 +74,7 @@ impl From<Policy> for AppPermissions {
 pub(super) async fn get_permissions(
     Access(context): Access<USERS_READ>,
 ) -> Result<Json<AppPermissions>, Error> {
-    let (app, home) = app_and_home(&context)?;
-    let policy = call(&context, home, Call::Read(Query::Policy { app })).await?;
+    let policy = apps::policy(&context.api.caller, app_of(&context)?).await?;
     Ok(Json(policy.into()))
 }
 
@@ -97,7 +87,7 @@ pub(super) async fn set_permissions(
 ) -> Result<(Extension<Detail>, Json<AppPermissions>), Error> {
     let mut update: AppPermissions = input::json(&body)?;
     let detail = Detail::of_set_fields("permissions", &update);
-    let (app, home) = app_and_home(&context)?;
+    let app = app_of(&context)?;
     let mut change = PolicyChange {
         app,
         ..PolicyChange::default()
@@ -109,23 +99,7 @@ pub(super) async fn set_permissions(
             None => {}
         }
     }
-    let policy = call(&context, home, Call::Policy(change)).await?;
-    let caller = &context.api.caller;
-    let spread = |shard| async move {
-        while policy_of(
-            &caller
-                .call(shard, Call::Read(Query::Policy { app }))
-                .await?,
-        )?
-        .version
-            < policy.version
-        {
-            tokio::time::sleep(SPREAD_POLL).await;
-        }
-        Ok::<_, Error>(())
-    };
-    // The two halves of a shard have the same policy when they part, and no outbox holds a newer one.
-    context.at_every_shard(spread).try_collect::<()>().await?;
+    let policy = apps::change(&context.api.caller, change).await?;
     Ok((Extension(detail), Json(policy.into())))
 }
 
@@ -148,20 +122,7 @@ pub(super) async fn set_group_permissions(
     Ok((Extension(detail), group))
 }
 
-fn app_and_home(context: &Context) -> Result<(u64, InboxKey), Error> {
-    let caller = &context.api.caller;
-    let app = Subscription::hash_of(&context.app);
-    caller.check_feature(Feature::Permissions)?;
-    Ok((app, home_of(app)))
-}
-
-async fn call(context: &Context, home: InboxKey, call: Call) -> Result<Policy, Error> {
-    policy_of(&context.api.caller.call_home(home, call).await?)
-}
-
-fn policy_of(reply: &Reply) -> Result<Policy, Error> {
-    match *reply {
-        Reply::Policy(policy) => Ok(policy),
-        _ => Err(unexpected().into()),
-    }
+fn app_of(context: &Context) -> Result<u64, Error> {
+    context.api.caller.check_feature(Feature::Permissions)?;
+    Ok(Subscription::hash_of(&context.app))
 }

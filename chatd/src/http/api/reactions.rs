@@ -1,5 +1,9 @@
-//! The route with which a moderator removes a reaction.
+//! The routes that list the reactions to a message, and remove one.
 
+use super::access::MESSAGES_READ;
+use super::input::{Page, PageQuery};
+use crate::workers::app_json::Id;
+use axum::Json;
 use axum::http::StatusCode;
 use chat_proto::{
     error::{Code, Refusal},
@@ -7,6 +11,7 @@ use chat_proto::{
     ids::{ConversationId, MsgId, UserId},
 };
 use chatd_core::base::level::Feature;
+use chatd_core::rpc::page::HistoryFrom;
 use chatd_core::rpc::service::{Call, Query, Reply};
 use futures_util::future::try_join_all;
 
@@ -82,4 +87,59 @@ pub(super) async fn delete_reaction(
 async fn take_back(context: &Context, user: UserId, react: &frame::React) -> Result<(), Refusal> {
     let frame = Body::React(react.clone());
     commit_operation(context, context.param("user"), Some(user), &frame, |to| to).await
+}
+
+/// The reactions of one user to a message.
+#[derive(Debug, serde::Serialize, utoipa::ToSchema)]
+pub(super) struct Reactor {
+    user: Id,
+    reactions: Vec<String>,
+}
+
+/// Lists who has reacted to a message of a group or a channel. The last page is empty.
+#[utoipa::path(get, path = "/groups/{group}/messages/{message}/reactions", tag = "messages", security(("key" = ["messages:read"])),
+    params(PageQuery), responses((status = OK, description = "The users with their reactions.", body = Page<Reactor>)))]
+pub(super) async fn list_reactors(
+    Access(context): Access<MESSAGES_READ>,
+) -> Result<Json<Page<Reactor>>, Error> {
+    let (limit, after) = context.page(Id::parse)?;
+    let (id, msg_id) = (
+        context.id("group")?,
+        MsgId(context.id("message")?.cast_signed()),
+    );
+    // This read checks the app, and that the message is visible.
+    let from = HistoryFrom::Before(MsgId(msg_id.0.saturating_add(1)));
+    let found = super::moderation::read_log(&context, id, from, 1)
+        .await?
+        .events;
+    let group = ConversationId(id)
+        .group()
+        .filter(|_| found.iter().any(|it| it.msg_id == msg_id.0));
+    let group =
+        group.ok_or_else(|| Refusal::new(Code::NotFound, "the group has no such message"))?;
+    let after = UserId(after.map_or(0, |it| it.0));
+    let query = Query::Reactions {
+        group,
+        msg_id,
+        after,
+    };
+    let Reply::Reactions(mut users) = context
+        .api
+        .caller
+        .call_home(group.key(), Call::Read(query))
+        .await?
+    else {
+        return Err(unexpected().into());
+    };
+    users.truncate(limit as usize);
+    let next_cursor = users.last().map(|it| it.0.0.to_string());
+    users.retain(|it| !it.1.is_empty());
+    let items = users.into_iter().map(|(user, reactions)| Reactor {
+        user: Id(user.0),
+        reactions,
+    });
+    Ok(Json(Page {
+        items: items.collect(),
+        next_cursor,
+    }))
 }

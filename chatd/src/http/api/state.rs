@@ -38,7 +38,7 @@ pub(crate) struct Api {
     pub rate_limiter: AppRateLimiter,
     pub backends: Arc<Backends>,
     pub keys: Arc<Keys>,
-    pub console: super::console::Console,
+    pub console: Arc<super::console::Console>,
 }
 
 /// The free bytes of each kind of work. One kind therefore cannot delay another.

@@ -1,5 +1,7 @@
 //! The routes for webhook endpoints and their dead letters.
 
+use crate::workers::webhooks::subscriptions;
+use chatd_core::schema::settings::subscription::Subscription;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering},
@@ -243,6 +245,7 @@ pub(super) async fn put_webhook(
             retry_ms: u64::from(retry_seconds) * 1000,
             timeout_ms,
             fails_closed: update.fail_closed,
+            url_revision: 0,
         },
         delete: false,
         keep_secret: update.secret.is_none(),
@@ -482,16 +485,8 @@ async fn dead_letters(
 }
 
 async fn endpoints(context: &Context) -> Result<Vec<Endpoint>, Error> {
-    let reply = context
-        .api
-        .caller
-        .call(SYSTEM, Call::Read(Query::Endpoints))
-        .await?;
-    let Reply::Endpoints { mut endpoints, .. } = reply else {
-        return Err(unexpected().into());
-    };
-    endpoints.retain(|endpoint| endpoint.app == context.app);
-    Ok(endpoints)
+    let app = Subscription::hash_of(&context.app);
+    Ok(subscriptions::of_app(&context.api.caller, app).await?.1)
 }
 
 /// The endpoint that the path names.
@@ -521,7 +516,15 @@ async fn commit(context: &Context, change: WebhookChange) -> Result<Option<Endpo
     else {
         return Err(unexpected().into());
     };
-    of_all_shards(context, revision).await?;
+    let caller = &context.api.caller;
+    if endpoints.first().is_none_or(Endpoint::is_in_policy)
+        && caller.check_feature(Feature::Backend).is_ok()
+    {
+        subscriptions::copy(caller, Subscription::hash_of(&context.app)).await?;
+    }
+    if !endpoints.first().is_some_and(Endpoint::is_in_policy) {
+        of_all_shards(context, revision).await?;
+    }
     Ok(endpoints.pop())
 }
 

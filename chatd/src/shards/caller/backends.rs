@@ -36,7 +36,7 @@ struct Backend {
 
 /// The backends that have used this node lately, by app.
 pub(crate) struct Backends {
-    limiter: Arc<AppRateLimiter>,
+    pub(crate) limiter: Arc<AppRateLimiter>,
     all: Mutex<BTreeMap<String, Backend>>,
 }
 
@@ -86,8 +86,8 @@ impl Backends {
     }
 
     /// How much of a write's estimated cost is charged in advance.
-    pub(crate) fn advance(&self, estimate: u32) -> u32 {
-        self.limiter.advance(estimate)
+    pub(crate) fn advance(&self, app: &str, estimate: u32) -> u32 {
+        self.limiter.advance(app, estimate)
     }
 
     /// Settles the difference between a write's charge and its cost with the app's rate limit.
@@ -97,6 +97,7 @@ impl Backends {
 
     /// Adds a request's cost to its backend's weight in load shedding.
     pub(crate) fn weigh(&self, app: &str, now_ms: u64, cost: u32) {
+        self.limiter.usage.with(app, |it| it.settle(0, cost));
         let mut all = self.lock();
         let backend = all.entry(app.to_owned()).or_default();
         backend.units = backend.units.saturating_add(cost.into());

@@ -135,9 +135,16 @@ impl Bill {
             (true, false) => MAX_WAIT,
             (true, true) => MAX_BATCH_WAIT,
         };
-        payer.wait(app, price.class, *is_batch, patience).await?;
+        let waited = payer.wait(app, price.class, *is_batch, patience).await;
+        waited.inspect_err(|_| {
+            payer
+                .backends
+                .limiter
+                .usage
+                .with(app, |it| it.count_refusal())
+        })?;
         let is_write = matches!(price.class, Class::Adds | Class::Removes);
-        let charged = is_write.then(|| payer.backends.advance(price.in_advance(*is_batch)));
+        let charged = is_write.then(|| payer.backends.advance(app, price.in_advance(*is_batch)));
         if let Some(charged) = charged {
             payer.has_written.store(true, Relaxed);
             payer.backends.settle(app, clock::mono_ms(), 0, charged);
@@ -170,6 +177,11 @@ impl Bill {
             let is_repeat = matches!(answer, ToSession::Sent { sent, .. } if sent.duplicate);
             backends.settle(app, now_ms, charged, if is_repeat { 0 } else { cost });
         }
+        backends.limiter.usage.with(app, |usage| match answer {
+            ToSession::Sent { sent, .. } if !sent.duplicate => usage.count_message(),
+            ToSession::Refused { .. } => usage.count_refusal(),
+            _ => {}
+        });
         backends.weigh(app, now_ms, cost);
     }
 }

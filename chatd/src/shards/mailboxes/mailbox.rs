@@ -213,6 +213,11 @@ impl Mailbox {
         self.spent.store(units, Ordering::Relaxed);
     }
 
+    /// The [`app_hash`] of the session's app, once it is authenticated.
+    pub(super) fn app(&self) -> u64 {
+        self.app.load(Ordering::Relaxed)
+    }
+
     /// Records the authenticated user and app.
     pub fn note_user(&self, user: UserId, app: &str) {
         self.app.store(app_hash(app), Ordering::Relaxed);

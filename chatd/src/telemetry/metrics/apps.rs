@@ -21,6 +21,14 @@ metrics! {
             "Attempts to deliver a notification through APNs, with the outcomes of Web Push";
         pub fcm: Family<Reason, Counter> => "fcm_attempts",
             "Attempts to deliver a notification through FCM, with the outcomes of Web Push";
+        pub messages: Family<App, Counter> => "app_messages",
+            "Messages, edits, deletions and reactions of an app that were committed. The 100 busiest apps are named, and the others have an empty name";
+        pub cost: Family<App, Counter> => "app_cost_units",
+            "The cost of an app's requests, of which a short direct message has 100 units";
+        pub refusals: Family<App, Counter> => "app_refusals",
+            "Requests of an app's clients and backend that were refused";
+        pub connections: Family<App, Gauge> => "app_connections",
+            "Authenticated connections of an app";
         pub pending: Gauge => "webhook_pending_events",
             "Webhook events that wait for an attempt, in the shards that this node leads";
         pub dead_letters: Gauge => "webhook_dead_letters",
@@ -28,4 +36,22 @@ metrics! {
         pub dropped: Gauge => "webhook_dropped_events",
             "Events that full queues of existing webhooks have dropped, in the shards that this node leads";
     }
+}
+
+/// The label of an app. It is empty for those that are not named.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, prometheus_client::encoding::EncodeLabelSet)]
+pub(crate) struct App {
+    app: String,
+}
+
+impl App {
+    /// The encoder does not escape a value.
+    pub(super) fn new(name: &str) -> Self {
+        let app = name.replace('\\', "\\\\").replace('"', "\\\"");
+        Self { app }
+    }
+}
+
+impl super::catalog::LabelNames for App {
+    const LABELS: &'static [&'static str] = &["app"];
 }

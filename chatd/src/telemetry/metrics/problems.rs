@@ -9,17 +9,17 @@ use chat_admin::{Cause, Finding};
 
 /// The current problem of each provider, as the finding and the advice.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(Mutex<BTreeMap<&'static str, (String, &'static str)>>);
+pub(crate) struct Problems(Mutex<BTreeMap<String, (String, &'static str)>>);
 
 impl Problems {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<&'static str, (String, &'static str)>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<String, (String, &'static str)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets or clears the problem of a provider.
-    pub(crate) fn set(&self, provider: &'static str, problem: Option<(String, &'static str)>) {
+    pub(crate) fn set(&self, provider: &str, problem: Option<(String, &'static str)>) {
         match problem {
-            Some(problem) => self.all().insert(provider, problem),
+            Some(problem) => self.all().insert(provider.to_owned(), problem),
             None => self.all().remove(provider),
         };
     }

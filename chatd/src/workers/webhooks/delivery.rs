@@ -2,6 +2,8 @@
 //! commits the outcomes. An attempt that is slow gets a lease, so that it holds up no other event. One
 //! conversation gets at most half of the requests in flight that the others leave.
 
+use chatd_core::rpc::service::queues::Batch;
+use std::ops::ControlFlow;
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -58,7 +60,7 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    /// Delivers a queue until the shard moves or splits, or the endpoint is deleted.
+    /// Delivers a queue until the shard moves or splits, or the endpoint is deleted. That of a policy also ends when it is empty.
     pub(super) async fn run(dispatcher: Arc<Dispatcher>, shard: ShardId, queue: u64) {
         let this = Arc::new(Self {
             caller: dispatcher.caller.pinned(),
@@ -79,13 +81,28 @@ impl Delivery {
             if target.is_none() && queue != PUSH_QUEUE {
                 return;
             }
-            if let Err(refusal) = Arc::clone(&this).round(target, &mut in_flight).await
-                && !this.caller.is_outdated()
-            {
-                tracing::debug!(%shard, %refusal, "a webhook queue cannot be read or settled");
-                sleep(ERROR_PAUSE).await;
+            match Arc::clone(&this).round(target, &mut in_flight).await {
+                Ok(ControlFlow::Break(())) => return,
+                Err(refusal) if !this.caller.is_outdated() => {
+                    tracing::debug!(%shard, %refusal, "a webhook queue cannot be read or settled");
+                    sleep(ERROR_PAUSE).await;
+                }
+                _ => {}
             }
         }
+    }
+
+    /// Waits until a queue that has nothing due may have something.
+    async fn wait(&self, target: Option<&Target>, batch: &Batch) -> ControlFlow<()> {
+        if batch.wait_ms.is_none() && target.is_some_and(|it| it.endpoint.is_in_policy()) {
+            return ControlFlow::Break(());
+        }
+        let patience = batch.wait_ms.map_or(IDLE, Duration::from_millis).min(IDLE);
+        let (queue, version) = (self.queue, batch.version);
+        self.caller
+            .wait(self.shard, Call::Watch { queue, version }, patience)
+            .await;
+        ControlFlow::Continue(())
     }
 
     fn lane(&self) -> MutexGuard<'_, Lane> {
@@ -97,10 +114,9 @@ impl Delivery {
         self: Arc<Self>,
         target: Option<Arc<Target>>,
         in_flight: &mut InFlight,
-    ) -> Result<(), Refusal> {
+    ) -> Result<ControlFlow<()>, Refusal> {
         let caller = &self.caller;
         let shard = self.shard;
-        let queue = self.queue;
         // An event is read only when it can be sent at once, so that it shows nothing that was revoked
         // or deleted while it waited.
         let mut permit = None;
@@ -115,12 +131,7 @@ impl Delivery {
         };
         if batch.items.is_empty() {
             drop(permit);
-            let patience = batch.wait_ms.map_or(IDLE, Duration::from_millis).min(IDLE);
-            let version = batch.version;
-            caller
-                .wait(shard, Call::Watch { queue, version }, patience)
-                .await;
-            return Ok(());
+            return Ok(self.wait(target.as_deref(), &batch).await);
         }
         let mut outcomes = Vec::new();
         let mut attempts = FuturesUnordered::new();
@@ -199,7 +210,7 @@ impl Delivery {
                 }
             });
         }
-        settled
+        settled.map(ControlFlow::Continue)
     }
 
     async fn settle(

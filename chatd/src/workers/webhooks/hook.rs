@@ -100,7 +100,7 @@ impl Hooks {
             .iter()
             .filter(|it| it.events & EventKind::BeforeSend.bit() != 0);
         let hooks = hooks.map(|endpoint| {
-            let is_called = standing.may_call(&endpoint.url);
+            let is_called = standing.may_call(endpoint);
             let same = known
                 .get(&endpoint.app)
                 .filter(|it| it.endpoint == *endpoint && it.is_called == is_called);

@@ -5,6 +5,8 @@ mod alert;
 mod apns;
 mod fcm;
 
+use crate::settings::PushCredentials;
+use chatd_core::schema::command::queues::split_provider;
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -39,8 +41,18 @@ const POLICY: Policy = Policy {
     setting: "push.allow_private",
 };
 
-/// A provider with its credentials.
-pub(crate) enum Provider {
+/// A provider with its credentials, and whom they serve.
+pub(crate) struct Provider {
+    pub(super) service: Service,
+    /// The app, or empty for `push.native_apps`.
+    app: String,
+    /// The name that a device gives after its provider, or empty.
+    set: String,
+    /// How the log and the diagnosis name it.
+    pub(super) label: String,
+}
+
+pub(super) enum Service {
     Apns(apns::Apns),
     Fcm(fcm::Fcm),
 }
@@ -85,28 +97,69 @@ impl Provider {
         settings: &PushSettings,
         verifier: Option<&Arc<Verifier>>,
     ) -> Result<Vec<Self>> {
+        let common = PushCredentials {
+            apns_key_file: settings.apns_key_file.clone(),
+            apns_key_id: settings.apns_key_id.clone(),
+            apns_team_id: settings.apns_team_id.clone(),
+            apns_topic: settings.apns_topic.clone(),
+            fcm_key_file: settings.fcm_key_file.clone(),
+            ..PushCredentials::default()
+        };
         let client = || Client::new(POLICY, verifier.cloned(), TIMEOUT);
         let mut all = Vec::new();
-        if let Some(path) = &settings.apns_key_file {
-            let url = base_url("push.apns_url", &settings.apns_url)?;
-            let apns = apns::Apns::load(path, settings, url, client().http2());
-            all.push(Self::Apns(apns.with_context(|| {
-                format!("push.apns_key_file: {}", path.display())
-            })?));
-        }
-        if let Some(path) = &settings.fcm_key_file {
-            let fcm = fcm::Fcm::load(
-                path,
-                &base_url("push.fcm_url", &settings.fcm_url)?,
-                client(),
-            );
-            all.push(Self::Fcm(fcm.with_context(|| {
-                format!("push.fcm_key_file: {}", path.display())
-            })?));
+        for it in settings.credentials.iter().chain([&common]) {
+            let (app, set) = (&it.app, &it.name);
+            let owner = match (app.is_empty(), set.is_empty()) {
+                (true, _) => String::new(),
+                (_, true) => format!(" ({app})"),
+                _ => format!(" ({app}, {set})"),
+            };
+            let setting = |name| {
+                if app.is_empty() {
+                    format!("push.{name}")
+                } else {
+                    format!("push.credentials{owner}: {name}")
+                }
+            };
+            let mut add = |service: Service| {
+                let (app, set, label) = (
+                    app.clone(),
+                    set.clone(),
+                    format!("{}{owner}", service.name()),
+                );
+                all.push(Self {
+                    service,
+                    app,
+                    set,
+                    label,
+                });
+            };
+            if let Some(path) = &it.apns_key_file {
+                let url = base_url(
+                    &setting("apns_url"),
+                    it.apns_url.as_ref().unwrap_or(&settings.apns_url),
+                )?;
+                let apns = apns::Apns::load(path, it, url, client().http2());
+                add(Service::Apns(apns.with_context(|| {
+                    format!("{}: {}", setting("apns_key_file"), path.display())
+                })?));
+            }
+            if let Some(path) = &it.fcm_key_file {
+                let fcm = fcm::Fcm::load(
+                    path,
+                    &base_url("push.fcm_url", &settings.fcm_url)?,
+                    client(),
+                );
+                add(Service::Fcm(fcm.with_context(|| {
+                    format!("{}: {}", setting("fcm_key_file"), path.display())
+                })?));
+            }
         }
         Ok(all)
     }
+}
 
+impl Service {
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Apns(_) => "APNs",
@@ -146,11 +199,18 @@ impl Native {
         };
         let is_served =
             !item.app.is_empty() && (self.apps.is_empty() || self.apps.contains(&item.app));
-        let mut providers = self.providers.iter().filter(|_| is_served);
-        Some((
-            providers.find(|it| it.name().eq_ignore_ascii_case(token_issuer(native)))?,
-            native,
-        ))
+        let (issuer, set) = (token_issuer(native), split_provider(native).1);
+        // The credentials of single apps come first.
+        let fits = |it: &&Provider| {
+            it.set == set
+                && it.service.name().eq_ignore_ascii_case(issuer)
+                && if it.app.is_empty() {
+                    is_served
+                } else {
+                    it.app == item.app
+                }
+        };
+        Some((self.providers.iter().find(fits)?, native))
     }
 
     pub(super) async fn alert(&self, caller: &Caller, item: &Item) -> Alert {
@@ -170,9 +230,9 @@ impl Native {
         alert: &Alert,
         tag: &str,
     ) -> Sent {
-        let sent = match provider {
-            Provider::Apns(apns) => apns.send(&to.token, alert).await,
-            Provider::Fcm(fcm) => fcm.send(to, alert, tag).await,
+        let sent = match &provider.service {
+            Service::Apns(apns) => apns.send(&to.token, alert).await,
+            Service::Fcm(fcm) => fcm.send(to, alert, tag).await,
         };
         if sent.advice.is_some() || matches!(sent.pushed, Pushed::Accepted) {
             self.record(provider, &sent);
@@ -180,9 +240,10 @@ impl Native {
         let failures = &self.metrics.push_failures;
         let now_ms = clock::mono_ms();
         if let Some((service, advice)) = sent.device_advice {
-            failures.record(service, Some((sent.reason.clone(), advice)), now_ms);
+            let service = provider.label.replacen(provider.service.name(), service, 1);
+            failures.record(&service, Some((sent.reason.clone(), advice)), now_ms);
         } else if matches!(sent.pushed, Pushed::Accepted) {
-            failures.record(provider.name(), None, now_ms);
+            failures.record(&provider.label, None, now_ms);
         }
         sent
     }
@@ -192,10 +253,10 @@ impl Native {
         let mut is_first = true;
         loop {
             for provider in &self.providers {
-                if is_first || self.metrics.push_problems.has(provider.name()) {
-                    let sent = match provider {
-                        Provider::Apns(apns) => apns.check().await,
-                        Provider::Fcm(fcm) => fcm.check().await,
+                if is_first || self.metrics.push_problems.has(&provider.label) {
+                    let sent = match &provider.service {
+                        Service::Apns(apns) => apns.check().await,
+                        Service::Fcm(fcm) => fcm.check().await,
                     };
                     // Throttling or a server error says nothing about the credentials.
                     if sent.advice.is_some() || !matches!(sent.pushed, Pushed::Failed(_)) {
@@ -210,7 +271,7 @@ impl Native {
 
     fn record(&self, provider: &Provider, sent: &Sent) {
         let problems = &self.metrics.push_problems;
-        let provider = provider.name();
+        let provider = provider.label.as_str();
         if let Some(advice) = sent.advice.filter(|_| !problems.has(provider)) {
             tracing::error!(
                 provider,

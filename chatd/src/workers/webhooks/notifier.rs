@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::sync::OnceCell;
 
 use super::client::Client;
-use super::native::{Alert, Native, Provider};
+use super::native::{Alert, Native, Provider, Service};
 use super::order::Place;
 use super::payload;
 use super::pushed::Pushed;
@@ -144,9 +144,9 @@ impl Notifier {
             let (provider, to) = self.native.provider(item, target)?;
             let alert = alert.get_or_init(|| self.native.alert(caller, item));
             let push = self.push_native(item, device, provider, to, alert, &tag);
-            let attempts = match provider {
-                Provider::Apns(_) => &metrics.apns,
-                Provider::Fcm(_) => &metrics.fcm,
+            let attempts = match provider.service {
+                Service::Apns(_) => &metrics.apns,
+                Service::Fcm(_) => &metrics.fcm,
             };
             let pushed;
             (pushed, cause) = push.await;
@@ -179,7 +179,7 @@ impl Notifier {
         let user = item.event.recipient;
         let token = to.token.as_str();
         let turn = throttle
-            .turn(user, device, provider.name().to_owned())
+            .turn(user, device, provider.service.name().to_owned())
             .await;
         let notification = format!("{} {token}", item.event.msg_id);
         let paused_ms = |key| throttle.paused_ms(key, clock::mono_ms());
@@ -193,18 +193,22 @@ impl Notifier {
         turn.record(began_ms, Some(sent.status).filter(|it| *it != 0));
         if let Pushed::Failed(wait_ms @ 1..) = sent.pushed {
             // Apple's wait after a server error concerns the refused payload, and not the device.
-            let paused = match (provider, sent.status) {
-                (Provider::Apns(_), 500..) => &notification,
+            let paused = match (&provider.service, sent.status) {
+                (Service::Apns(_), 500..) => &notification,
                 _ => token,
             };
             throttle.pause(paused, clock::mono_ms(), wait_ms);
         }
         if !matches!(sent.pushed, Pushed::Accepted | Pushed::Gone) {
-            self.log(provider.name(), sent.status, &sent.reason);
+            self.log(&provider.label, sent.status, &sent.reason);
         }
         (
             sent.pushed,
-            format!("{}: {}", provider.name(), sent.reason.replace(token, "*")),
+            format!(
+                "{}: {}",
+                provider.service.name(),
+                sent.reason.replace(token, "*")
+            ),
         )
     }
 

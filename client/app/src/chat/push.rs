@@ -29,6 +29,17 @@ impl Chat {
         provider: PushProvider,
         token: &str,
     ) -> Result<(), ChatError> {
+        self.subscribe_push_with_credentials(provider, token, "")
+            .await
+    }
+
+    /// Like `subscribe_push`, with the `name` of the server's `push.credentials` that reach this build of the app.
+    pub async fn subscribe_push_with_credentials(
+        &self,
+        provider: PushProvider,
+        token: &str,
+        credentials: &str,
+    ) -> Result<(), ChatError> {
         let token = token.trim().to_owned();
         if !(1..=MAX_TOKEN_BYTES).contains(&token.len())
             || !token.bytes().all(|it| it.is_ascii_graphic())
@@ -42,13 +53,12 @@ impl Chat {
             PushProvider::Fcm => "fcm",
             PushProvider::FcmData => "fcm-data",
         };
-        self.write(move |db, _| {
-            db.add_job(&Job::Subscribe {
-                provider: provider.to_owned(),
-                token,
-            })
-        })
-        .await
+        let provider = match credentials {
+            "" => provider.to_owned(),
+            name => format!("{provider}:{name}"),
+        };
+        self.write(move |db, _| db.add_job(&Job::Subscribe { provider, token }))
+            .await
     }
 
     /// Ends the device's notifications.

@@ -238,6 +238,12 @@ impl Db<'_> {
         self.set("cursor", state)
     }
 
+    /// Takes a restore of the cluster, after which every history has a gap.
+    pub(super) fn store_restore(&self, server_ms: u64, is_own_cluster: bool) -> Result<()> {
+        self.doubt_all(server_ms, is_own_cluster)?;
+        self.store_gap()
+    }
+
     /// Drops the plain messages, whose deletions may be lost. Decrypted messages have no other copy, and stay.
     pub(crate) fn store_gap(&self) -> Result<()> {
         self.forget_account()?;

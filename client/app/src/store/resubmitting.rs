@@ -25,7 +25,7 @@ const RESUBMIT_FROM: &str = "resubmit_from";
 impl Db<'_> {
     /// `is_own_cluster` is false if the device cannot tell whether this is another cluster. Nothing is then sent to it
     /// before the user retries.
-    pub(super) fn store_restore(&self, server_ms: u64, is_own_cluster: bool) -> Result<()> {
+    pub(super) fn doubt_all(&self, server_ms: u64, is_own_cluster: bool) -> Result<()> {
         let recent = id_at(server_ms.saturating_sub(RESUBMITTED_MS));
         let resubmit_from = if is_own_cluster { recent } else { i64::MAX };
         self.set(RESUBMIT_FROM, &resubmit_from)?;
@@ -84,8 +84,7 @@ impl Db<'_> {
             removals
                 .iter()
                 .try_for_each(|it| self.add_unverified(row, it))
-        })?;
-        self.store_gap()
+        })
     }
 
     /// Takes an accepted message of this device, which the cluster may have lost, or have lost a change of.

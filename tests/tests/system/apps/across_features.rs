@@ -254,7 +254,14 @@ fn the_audit_log_says_who_was_given_which_access() {
     api.put(&format!("{members}/ben"), json!({"role": "admin"}));
     api.chatctl(
         &node,
-        &["api-key", "create", "bot", "--scopes", "users:read"],
+        &[
+            "api-key",
+            "create",
+            "--name",
+            "bot",
+            "--scope",
+            "users:read",
+        ],
     );
     let lines = || std::fs::read_to_string(&log).unwrap();
     until("the lines are written", || lines().contains("users:read"));
@@ -293,6 +300,7 @@ fn any_uuid_is_an_idempotency_key() {
     let key = "9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d";
     let (first, other) = (send(key, "once").1, send(&key.replace('6', "7"), "once").1);
     assert_eq!([&first["duplicate"], &other["duplicate"]], [false; 2]);
+    node.kill();
     node.restart().unwrap();
     let again = send(&key.to_uppercase(), "once").1;
     assert_eq!(

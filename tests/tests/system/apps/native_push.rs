@@ -361,3 +361,42 @@ fn a_data_only_subscription_gets_no_notification_and_takes_over_its_token() -> R
     assert_eq!(all[0].body["message"]["android"]["priority"], "high");
     Ok(())
 }
+
+#[test]
+fn an_app_uses_only_its_own_credentials_and_a_device_can_name_some() -> Result<()> {
+    let folder = scratch::folder()?;
+    let providers = Providers::start(folder.path());
+    let own = format!(
+        "push.credentials=app=shop; fcm_key_file={FCM_KEY}, app=blog; name=beta; fcm_key_file={FCM_KEY}"
+    );
+    let (options, api) = options(
+        folder.path(),
+        &providers,
+        &["push.native_apps=default", &own],
+    );
+    let (node, backend) = (Node::start_with(options)?, Endpoint::start(200));
+    subscribe(
+        &node,
+        "bob@shop",
+        &[("fcm", "5a"), ("fcm:beta", "5b"), ("apns", "5c")],
+    );
+    subscribe(&node, "bob@blog", &[("fcm-data:beta", "6a"), ("fcm", "6b")]);
+    for app in ["shop", "blog"] {
+        let api = Api {
+            app: app.into(),
+            ..api.clone()
+        };
+        api.put(
+            "/webhooks/push",
+            json!({"url": backend.url, "events": ["push.needed"]}),
+        );
+        api.post("/messages", message("alice", "bob", "hello"));
+    }
+    until("the others are left to the backends", || {
+        backend.received().len() == 3
+    });
+    let mut tokens = Vec::from_iter(providers.pushes().into_iter().map(|it| it.device));
+    tokens.sort();
+    assert_eq!(tokens, ["5a", "6a"]);
+    Ok(())
+}

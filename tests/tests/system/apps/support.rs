@@ -100,8 +100,9 @@ fn a_moderator_reads_the_context_resolves_all_reports_and_deletes_recent_spam() 
             "json",
             "api-key",
             "create",
+            "--name",
             "mod",
-            "--scopes",
+            "--scope",
             "moderation",
         ],
     );

@@ -237,7 +237,6 @@ fn a_group_takes_an_import_in_order_and_silently_until_it_is_in_use() {
         let to_phone = Some(frame::push_subscribe::To::Native(frame::NativePush {
             provider: "fcm".into(),
             token: "t".into(),
-            credentials: String::new(),
         }));
         bob.ask(
             node,

@@ -405,7 +405,6 @@ fn a_revocation_sends_the_device_list_and_the_release_of_a_token_through_one_out
         let to = Some(frame::push_subscribe::To::Native(frame::NativePush {
             provider: "fcm".into(),
             token: token.to_string(),
-            credentials: String::new(),
         }));
         let subscribe = PushChange {
             user: bob.user().0,

@@ -1,5 +1,7 @@
 //! Stores an app's policy in every shard, changes a group's permissions, and keeps the times of slow mode.
 
+use crate::schema::rows::policy::AppLimits;
+use crate::schema::rows::{family, queue::QueueState};
 use chat_proto::{
     error::{Code, Refusal},
     frame::{Allowed, GroupPermissions},
@@ -29,7 +31,18 @@ pub(crate) fn change(
 ) -> Stepped<()> {
     shard.owns(home_of(change.app))?;
     let old = policy::load_policy(shard, change.app)?;
+    let kept = old.limits.clone().unwrap_or_default();
+    let limits = change.limits.clone().map(|new| AppLimits {
+        sends_per_second: new.sends_per_second.or(kept.sends_per_second),
+        suspended: new.suspended.or(kept.suspended),
+        ..new
+    });
+    let webhooks = [old.webhooks, change.webhooks.clone()]
+        .into_iter()
+        .flatten();
     let policy = Policy {
+        limits: limits.or(old.limits),
+        webhooks: webhooks.max_by_key(|it| it.revision),
         denied: old.denied & !change.allow | change.deny,
         // The clock keeps a change newer than one that this shard has lost and other shards kept.
         version: (old.version + 1).max(shard.context.ts_ms),
@@ -45,7 +58,7 @@ pub(crate) fn change(
         outboxes.push(
             shard.context.shard,
             other,
-            Effect::Policy(policy),
+            Effect::Policy(policy.clone()),
             None,
             changes,
         )?;
@@ -57,14 +70,41 @@ pub(crate) fn change(
 
 /// Stores this shard's copy of a policy, unless it has a newer one.
 pub(crate) fn store(shard: &View<'_>, policy: &Policy, changes: &mut Changes) -> Stepped<()> {
-    if policy.version <= policy::load_policy(shard, policy.app)?.version {
+    let old = policy::load_policy(shard, policy.app)?;
+    if policy.version <= old.version {
         return Ok(());
     }
     changes.put(policy_key(policy.app), policy);
-    if !policy.allows(Right::StartDirect)
+    for ended in old.subscriptions() {
+        let key = keys::of_shard(family::QUEUE, &[ended.queue]);
+        if policy
+            .subscriptions()
+            .iter()
+            .all(|it| it.queue != ended.queue)
+            && let Some(state) = shard.load::<QueueState>(&key)?
+        {
+            // That leaves the queue orphaned.
+            changes.put(
+                key,
+                &QueueState {
+                    is_in_policy: false,
+                    ..state
+                },
+            );
+        }
+    }
+    let is_restricted = !policy.allows(Right::StartDirect);
+    let is_followed = policy.limits.is_some() || policy.webhooks.is_some();
+    if (is_restricted || is_followed)
         && let Some(mut settings) = shard.settings().cloned()
     {
-        settings.restricted_apps |= restricted_bit(policy.app);
+        if is_restricted {
+            settings.restricted_apps |= restricted_bit(policy.app);
+        }
+        settings.policy_changes += u64::from(is_followed);
+        for subscription in policy.subscriptions() {
+            settings.policy_events |= subscription.events;
+        }
         changes.put(keys::settings(), &settings);
         changes.notice(Notice::Settings(settings));
     }

@@ -25,8 +25,17 @@ use crate::schema::settings::subscription::Subscription;
 fn set_policy(node: &mut Node, allow: u32, deny: u32) {
     let app = Subscription::hash_of("default");
     let home = node.settings.map.shard_of(home_of(app));
-    node.call(home, Call::Policy(PolicyChange { app, allow, deny }))
-        .unwrap();
+    node.call(
+        home,
+        Call::Policy(PolicyChange {
+            app,
+            allow,
+            deny,
+            limits: Default::default(),
+            webhooks: Default::default(),
+        }),
+    )
+    .unwrap();
 }
 
 fn open(earlier_history: bool) -> GroupPermissions {
@@ -403,7 +412,17 @@ fn a_new_membership_keeps_hidden_messages_hidden_and_gets_only_its_own_share_of_
 fn deny(world: &mut World, right: Right) {
     let (app, allow, deny) = (Subscription::hash_of("default"), 0, right.bit());
     let home = world.home(home_of(app));
-    world.apply(home, PolicyChange { app, allow, deny }, &Bytes::new());
+    world.apply(
+        home,
+        PolicyChange {
+            app,
+            allow,
+            deny,
+            limits: Default::default(),
+            webhooks: Default::default(),
+        },
+        &Bytes::new(),
+    );
     world.settle();
 }
 

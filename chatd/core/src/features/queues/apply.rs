@@ -35,6 +35,8 @@ pub(crate) struct Queue<'a> {
     state: QueueState,
     /// The newest event before this command.
     stored_last: u64,
+    /// Whether the queue had nothing due before this command.
+    was_idle: bool,
 }
 
 impl<'a> Queue<'a> {
@@ -47,7 +49,17 @@ impl<'a> Queue<'a> {
             id,
             state,
             stored_last: state.last,
+            was_idle: state.pending() == 0 || state.undivided_from > 0,
         })
+    }
+
+    /// Opens a queue to which the settings or a policy subscribe.
+    pub(crate) fn of_subscriber(shard: &'a View<'a>, id: u64) -> Stepped<Self> {
+        let mut queue = Self::open(shard, id)?;
+        if super::read::is_orphaned(shard.settings(), id, &queue.state) {
+            (queue.state.is_in_policy, queue.was_idle) = (true, true);
+        }
+        Ok(queue)
     }
 
     /// Appends an event, after making room for it.
@@ -85,6 +97,7 @@ impl<'a> Queue<'a> {
         changes.notice(Notice::Queued {
             queue: self.id,
             version: self.state.version,
+            starts: self.state.is_in_policy && self.was_idle && self.state.pending() > 0,
         });
     }
 

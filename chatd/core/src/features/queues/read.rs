@@ -1,5 +1,7 @@
 //! Reads queues: their counters, the events that are due, and the dead letters.
 
+use crate::rpc::service::PageFrom;
+use crate::schema::command::queues::Endpoint;
 use chat_proto::ids::InboxKey;
 
 use crate::access::notification;
@@ -24,9 +26,9 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// The inboxes and groups that one read searches for subscriptions.
 const SCANNED_INBOXES: usize = 64;
 
-pub(crate) fn is_orphaned(settings: Option<&Settings>, queue: u64) -> bool {
+pub(crate) fn is_orphaned(settings: Option<&Settings>, queue: u64, state: &QueueState) -> bool {
     let is_unknown = |it: &Settings| it.webhooks.iter().all(|hook| hook.queue != queue);
-    queue != PUSH_QUEUE && settings.is_some_and(is_unknown)
+    queue != PUSH_QUEUE && !state.is_in_policy && settings.is_some_and(is_unknown)
 }
 
 pub(crate) fn state(store: &impl ReadRows, queue: u64) -> Result<QueueState, Unreadable> {
@@ -48,11 +50,11 @@ pub(crate) fn queues(store: &impl ReadRows) -> Result<Reply, Unreadable> {
         store.range(&queue::all_states())?
     };
     for (key, row) in rows {
-        let queue = key.number(0);
+        let (queue, state) = (key.number(0), keys::decode(&key, &row)?);
         queues.push(QueueStatus {
             queue,
-            state: keys::decode(&key, &row)?,
-            is_orphaned: is_orphaned(settings.as_ref(), queue),
+            state,
+            is_orphaned: is_orphaned(settings.as_ref(), queue, &state),
         });
     }
     Ok(Reply::Queues { revision, queues })
@@ -229,5 +231,27 @@ pub(crate) fn endpoints(store: &impl ReadRows) -> Result<Reply, Unreadable> {
     Ok(Reply::Endpoints {
         revision: settings.map_or(0, |settings| settings.webhooks_revision),
         endpoints: decode_rows(&store.range(&all_credentials(ENDPOINT))?)?,
+    })
+}
+
+/// The endpoints of one app, or a page of all. There are none at the revision that the caller knows.
+pub(crate) fn endpoint_page(
+    store: &impl ReadRows,
+    app: Option<u64>,
+    page: PageFrom,
+) -> Result<Reply, Unreadable> {
+    let settings: Settings = store.load(&keys::settings())?.unwrap_or_default();
+    let (revision, mut endpoints) = (settings.webhooks_revision, Vec::<Endpoint>::new());
+    if page.known != Some(revision) {
+        let mut range = all_credentials(ENDPOINT);
+        if app.is_none() {
+            (range.from, range.limit) = (keys::of_shard(ENDPOINT, &[page.from]), MAX_BATCH);
+        }
+        endpoints = decode_rows(&store.range(&range)?)?;
+        endpoints.retain(|it| app.is_none_or(|app| it.subscription().app == app));
+    }
+    Ok(Reply::Endpoints {
+        revision,
+        endpoints,
     })
 }

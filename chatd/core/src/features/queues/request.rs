@@ -1,5 +1,6 @@
 //! Serves PUSH_SUBSCRIBE and PUSH_UNSUBSCRIBE in a session.
 
+use crate::schema::command::queues::split_provider;
 use chat_proto::{
     error::{Code, Refusal},
     frame::{self, push_subscribe::To},
@@ -15,6 +16,8 @@ use crate::session::interface::WebPushSettings;
 
 /// The longest APNs or FCM token. Real ones have fewer than 300 bytes.
 const MAX_TOKEN_BYTES: usize = 2048;
+/// The longest provider, with the name of its credentials.
+const MAX_PROVIDER_BYTES: usize = 64;
 
 fn check(
     subscribe: &frame::PushSubscribe,
@@ -38,10 +41,13 @@ fn check(
             Err(reason) => invalid(format!("`web.endpoint` is not allowed: {reason}")),
         },
         (Some(To::Native(native)), _)
-            if !matches!(&*native.provider, "apns" | "fcm" | FCM_DATA) =>
+            if !matches!(split_provider(native).0, "apns" | "fcm" | FCM_DATA) =>
         {
             invalid("`native.provider` must be \"apns\", \"fcm\" or \"fcm-data\"".into())
         }
+        (Some(To::Native(native)), _) if native.provider.len() > MAX_PROVIDER_BYTES => invalid(
+            format!("`native.provider` must have at most {MAX_PROVIDER_BYTES} bytes"),
+        ),
         (Some(To::Native(native)), _) => {
             let is_printable = native.token.bytes().all(|it| it.is_ascii_graphic());
             if is_printable && (1..=MAX_TOKEN_BYTES).contains(&native.token.len()) {
@@ -63,6 +69,9 @@ pub(crate) fn subscribe(
     if let Some(subscription) = &subscription {
         if matches!(&subscription.to, Some(To::Native(it)) if it.provider == FCM_DATA) {
             ex.begin(Feature::Previews)?;
+        }
+        if matches!(&subscription.to, Some(To::Native(it)) if it.provider.contains(':')) {
+            ex.begin(Feature::Backend)?;
         }
         check(subscription, ex.session.settings.web_push.as_ref())?;
     }

@@ -4,6 +4,8 @@ mod doubling;
 mod leases;
 mod owners;
 
+use crate::schema::command::permissions::PolicyChange;
+use crate::schema::rows::policy::Subscriptions;
 use bytes::Bytes;
 use chat_proto::{
     body,
@@ -173,18 +175,53 @@ fn a_full_queue_drops_its_oldest_events_and_a_deleted_one_is_purged() {
 }
 
 #[test]
-fn the_most_endpoints_fit_into_the_settings_and_one_more_is_refused() {
+fn the_most_endpoints_fit_into_the_settings_and_a_policy_takes_the_next() {
     let mut world = World::new(1);
-    for at in 0..=MAX_ENDPOINTS {
-        let answer = apply(
+    for at in 0..MAX_ENDPOINTS {
+        apply(
             &mut world,
             change(u64::MAX - at as u64, &at.to_string(), false),
         );
-        assert_eq!(
-            matches!(answer, Some(Answer::Refused(_))),
-            at == MAX_ENDPOINTS
-        );
     }
+    let Some(Answer::Service(reply)) = apply(&mut world, change(QUEUE, "default", false)) else {
+        panic!()
+    };
+    let Reply::Endpoints {
+        revision,
+        endpoints,
+    } = reply
+    else {
+        panic!()
+    };
+    assert!(endpoints[0].is_in_policy());
+    let subscription = endpoints[0].subscription();
+    let copy = |world: &mut World, revision, all: &[_]| {
+        let webhooks = Some(Subscriptions {
+            revision,
+            all: all.to_vec(),
+        });
+        apply(
+            world,
+            PolicyChange {
+                app: subscription.app,
+                webhooks,
+                ..PolicyChange::default()
+            },
+        );
+    };
+    let purge = |world: &mut World| {
+        apply(world, Purge { queue: QUEUE });
+        due(world, QUEUE).len()
+    };
+    copy(&mut world, revision, &[subscription]);
+    // A copy that was made earlier can arrive later.
+    copy(&mut world, revision - 1, &[]);
+    send(&mut world, "hello");
+    assert_eq!(purge(&mut world), 1);
+    copy(&mut world, revision + 1, &[]);
+    assert_eq!(purge(&mut world), 0);
+    send(&mut world, "later");
+    assert_eq!(purge(&mut world), 0);
 }
 
 #[test]

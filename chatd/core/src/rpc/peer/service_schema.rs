@@ -39,6 +39,7 @@ codec_enum!(Call {
     246 = ImportMark(mark),
     243 = Backfill(page),
     247 = Signal { app, signal },
+    250 = WatchIdle,
     7 = Read(query),
     8 = Peek(query),
     9 = Watch { queue, version },
@@ -61,6 +62,9 @@ codec_enum!(Query {
     242 = Reports { app, from, limit },
     248 = ExpiredBefore,
     249 = Support(query),
+    250 = EndpointPage { app, page },
+    251 = Policies(page),
+    252 = Apps { from },
     3 = Queues,
     180 = Media(query),
     4 = Due { queue, limit },
@@ -114,6 +118,9 @@ codec_enum!(Reply {
     243 = Directory(listed),
     244 = Unlisted(page),
     249 = Support(found),
+    250 = Started(queues),
+    251 = Policies { revision, policies },
+    252 = Apps { names, next },
     6 = Batch(batch),
 });
 
@@ -153,5 +160,6 @@ codec_protobuf!(
     Batch,
     QueueStatus,
     service::support::Support,
+    service::PageFrom,
     chat_proto::frame::Signal,
 );

@@ -1,5 +1,6 @@
 //! Passes each read and each query to its feature.
 
+use crate::schema::rows::queue::MAX_BATCH;
 use bytes::Bytes;
 use chat_proto::{
     codec::{self, Encoding},
@@ -308,9 +309,9 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
             erasure::read::query(store, query).map(|found| Reply::Erasure(Box::new(found)))
         }
         Query::Models => ranking::read::models(store),
-        Query::NextPolicy { from } => {
-            Ok(policy::next_policy(store, from)?.map_or(Reply::Done, Reply::Policy))
-        }
+        Query::NextPolicy { from } => Ok(policy::next_policies(store, from, 1)?
+            .pop()
+            .map_or(Reply::Done, Reply::Policy)),
         Query::Policy { app } => policy::load_policy(store, app).map(Reply::Policy),
         Query::Reports { app, from, limit } => {
             moderation::read::reports(store, app, from, limit as usize).map(Reply::Reports)
@@ -337,6 +338,17 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::Support(query) => {
             crate::features::support::read::query(store, query, now_ms).map(Reply::Support)
         }
+        Query::EndpointPage { app, page } => queues::read::endpoint_page(store, app, page),
+        Query::Policies(page) => {
+            let revision = settings::current(store)?.map_or(0, |it| it.policy_changes);
+            let policies = if page.known == Some(revision) {
+                Vec::new()
+            } else {
+                policy::next_policies(store, page.from, MAX_BATCH)?
+            };
+            Ok(Reply::Policies { revision, policies })
+        }
+        Query::Apps { from } => directory::read::apps(store, from),
         Query::Queues => queues::read::queues(store),
         Query::DeadLetters {
             queue,

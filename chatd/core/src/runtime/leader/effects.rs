@@ -198,7 +198,11 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.stop_unless(told);
             }
             Notice::Channel(group, notice) => features.channels.changed(&mut cx, group, notice),
-            Notice::Queued { queue, version } => features.queues.queued(cx.out, queue, version),
+            Notice::Queued {
+                queue,
+                version,
+                starts,
+            } => features.queues.queued(cx.out, queue, version, starts),
             Notice::Duplicate { .. } => shared.counters.duplicates += 1,
             Notice::Applied {
                 source,

@@ -76,6 +76,10 @@ impl<S: ShardStore> Leading<'_, S> {
                 return self.begin_read(shared, Request::Service { origin, user, call });
             }
             Call::Peek(query) => return self.query(shared, origin, query),
+            Call::WatchIdle => {
+                let (features, cx) = self.features(shared);
+                return features.queues.watch_idle(cx.out, origin);
+            }
             Call::Watch { queue, version } => {
                 let (features, mut cx) = self.features(shared);
                 return features.queues.watch(&mut cx, origin, queue, version);

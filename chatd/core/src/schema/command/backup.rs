@@ -210,6 +210,9 @@ pub struct Provenance {
     /// When an erasure last kept a file that no row names, or 0.
     #[prost(uint64, tag = "14")]
     pub kept_files_ms: u64,
+    /// The newest `url_revision` of the source's webhooks. `receivers` has no room for those that have one.
+    #[prost(uint64, tag = "15")]
+    pub url_revision: u64,
 }
 
 impl Provenance {

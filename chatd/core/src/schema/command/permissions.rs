@@ -1,10 +1,11 @@
 //! The command that changes an app's policy.
 
+use crate::schema::rows::policy::{AppLimits, Subscriptions};
 use chat_proto::ids::{InboxKey, UserId};
 
 /// The command that changes what the users of an app may do. Repeating it sends the policy to every shard
 /// again.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PolicyChange {
     /// The hash of the app.
     #[prost(fixed64, tag = "1")]
@@ -15,6 +16,12 @@ pub struct PolicyChange {
     /// The bits of the rights that they lose.
     #[prost(uint32, tag = "3")]
     pub deny: u32,
+    /// The limits that change.
+    #[prost(message, optional, tag = "4")]
+    pub limits: Option<AppLimits>,
+    /// The new subscriptions, unless the policy has newer ones.
+    #[prost(message, optional, tag = "5")]
+    pub webhooks: Option<Subscriptions>,
 }
 
 /// The key whose shard orders the changes of an app's policy.

@@ -1,5 +1,6 @@
 //! The commands behind the server API, webhooks and push notifications.
 
+use crate::schema::settings::subscription::Subscription;
 use bytes::Bytes;
 
 /// A key of the server API, as shard 0 stores it.
@@ -66,6 +67,27 @@ pub struct Endpoint {
     /// Whether a message without such an answer is refused. Otherwise it is sent.
     #[prost(bool, tag = "71")]
     pub fails_closed: bool,
+    /// The revision that has set the URL, if the subscription is in the app's policy. It is 0 for one in the settings.
+    #[prost(uint64, tag = "72")]
+    pub url_revision: u64,
+}
+
+impl Endpoint {
+    /// Whether the subscription is in the app's policy.
+    #[must_use]
+    pub const fn is_in_policy(&self) -> bool {
+        self.url_revision != 0
+    }
+
+    /// What every shard knows of the endpoint.
+    #[must_use]
+    pub fn subscription(&self) -> Subscription {
+        Subscription {
+            queue: self.id,
+            app: Subscription::hash_of(&self.app),
+            events: self.events,
+        }
+    }
 }
 
 /// The command that creates, replaces or deletes a webhook endpoint in shard 0.
@@ -235,11 +257,19 @@ pub const FCM_DATA: &str = "fcm-data";
 /// The service that has issued a subscription's token.
 #[must_use]
 pub fn token_issuer(native: &chat_proto::frame::NativePush) -> &str {
-    if native.provider == FCM_DATA {
-        "fcm"
-    } else {
-        &native.provider
+    match split_provider(native).0 {
+        FCM_DATA => "fcm",
+        provider => provider,
     }
+}
+
+/// The provider of a subscription, and the name of the credentials that follows its colon.
+#[must_use]
+pub fn split_provider(native: &chat_proto::frame::NativePush) -> (&str, &str) {
+    native
+        .provider
+        .split_once(':')
+        .unwrap_or((&native.provider, ""))
 }
 
 /// The length of a lease. It exceeds the timeout of every attempt.

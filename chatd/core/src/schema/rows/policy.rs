@@ -1,5 +1,6 @@
 //! The keys and values of the rows of permissions. A group's permissions are in the group's own row.
 
+use crate::schema::settings::subscription::Subscription;
 use chat_proto::{
     frame,
     ids::{GroupId, UserId},
@@ -36,8 +37,8 @@ impl Right {
     }
 }
 
-/// What the users of an app may do. It is a row of every shard, and the outbox entry that carries it there.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+/// An app's permissions, limits and webhooks. It is a row of every shard, and the outbox entry that carries it there.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Policy {
     /// The hash of the app.
     #[prost(fixed64, tag = "1")]
@@ -48,9 +49,46 @@ pub struct Policy {
     /// Orders the changes.
     #[prost(uint64, tag = "3")]
     pub version: u64,
+    /// What an operator has set. It needs feature level 6, like the next field.
+    #[prost(message, optional, tag = "4")]
+    pub limits: Option<AppLimits>,
+    /// The app's subscriptions for which the settings had no room.
+    #[prost(message, optional, tag = "5")]
+    pub webhooks: Option<Subscriptions>,
+}
+
+/// An operator's limits on one app.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AppLimits {
+    /// The app's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// It replaces `limits.app_sends_per_second`, unless it is 0. In a change, `None` keeps the value, as in the next field.
+    #[prost(uint32, optional, tag = "2")]
+    pub sends_per_second: Option<u32>,
+    /// Whether the app's users cannot connect, and its backend can only read and remove.
+    #[prost(bool, optional, tag = "3")]
+    pub suspended: Option<bool>,
+}
+
+/// A copy of some of the subscriptions in shard 0.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Subscriptions {
+    /// The revision of the webhooks from which it was made.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// The subscriptions, by rising queue.
+    #[prost(message, repeated, tag = "2")]
+    pub all: Vec<Subscription>,
 }
 
 impl Policy {
+    /// The subscriptions in the policy.
+    #[must_use]
+    pub fn subscriptions(&self) -> &[Subscription] {
+        self.webhooks.as_ref().map_or(&[], |it| &it.all)
+    }
+
     /// Whether users have a right.
     #[must_use]
     pub const fn allows(&self, right: Right) -> bool {
@@ -87,17 +125,20 @@ pub(crate) fn load_policy(rows: &impl Values, app: u64) -> Result<Policy, Unread
     Ok(Policy { app, ..stored })
 }
 
-/// The stored policy with the lowest hash from `from` on.
-pub(crate) fn next_policy(store: &impl ReadRows, from: u64) -> Result<Option<Policy>, Unreadable> {
+/// The stored policies with the lowest hashes from `from` on.
+pub(crate) fn next_policies(
+    store: &impl ReadRows,
+    from: u64,
+    limit: usize,
+) -> Result<Vec<Policy>, Unreadable> {
     let range = Range {
         from: policy_key(from),
-        ..keys::all(keys::SHARD, family::APP_POLICY, &[], 1)
+        ..keys::all(keys::SHARD, family::APP_POLICY, &[], limit)
     };
-    store
-        .range(&range)?
-        .first()
+    let rows = store.range(&range)?;
+    rows.iter()
         .map(|(key, row)| keys::decode(key, row))
-        .transpose()
+        .collect()
 }
 
 /// When a member last sent a message in slow mode.

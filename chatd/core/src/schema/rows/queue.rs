@@ -16,9 +16,11 @@ use crate::schema::settings::subscription::EventKind;
 
 /// The queue of messages that may need a push notification. Webhook queues have higher ids.
 pub const PUSH_QUEUE: u64 = 1;
-/// The most API keys of a cluster.
+/// The most API keys of a cluster, and the most webhook endpoints.
+pub const MAX_CREDENTIALS: usize = 5_000;
+/// The most API keys below feature level 6.
 pub const MAX_API_KEYS: usize = 2_000;
-/// The most webhook endpoints of a cluster. Their subscriptions must fit into the settings row.
+/// The most subscriptions in the settings row. From feature level 6 on, further ones are in the policies of their apps.
 pub const MAX_ENDPOINTS: usize = 150;
 /// The most webhook endpoints of one app.
 pub const MAX_ENDPOINTS_PER_APP: usize = 10;
@@ -162,6 +164,9 @@ pub struct QueueState {
     /// Unless it is 0, events from this number on may belong to another shard, and the counters include them.
     #[prost(uint64, tag = "11")]
     pub undivided_from: u64,
+    /// Whether its app's policy subscribes to the queue. Such a queue is read only while it has events.
+    #[prost(bool, tag = "12")]
+    pub is_in_policy: bool,
 }
 
 impl QueueState {
@@ -228,7 +233,7 @@ impl Share {
 
 /// The states of a shard's queues, including those of deleted endpoints.
 pub(crate) fn all_states() -> Range {
-    keys::all(keys::SHARD, family::QUEUE, &[], 8 * MAX_ENDPOINTS)
+    keys::all(keys::SHARD, family::QUEUE, &[], 2 * MAX_CREDENTIALS)
 }
 
 /// The push subscription of a device.
@@ -267,7 +272,7 @@ pub(crate) fn range_from(family: u8, queue: u64, from: u64, limit: usize) -> Ran
 }
 
 pub(crate) fn all_credentials(family: u8) -> Range {
-    keys::all(keys::SHARD, family, &[], MAX_API_KEYS.max(MAX_ENDPOINTS))
+    keys::all(keys::SHARD, family, &[], MAX_CREDENTIALS)
 }
 
 pub(crate) fn decode_rows<M: Message + Default>(rows: &[(Key, Row)]) -> Result<Vec<M>, Unreadable> {

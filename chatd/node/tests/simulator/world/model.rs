@@ -37,6 +37,7 @@ mod rules;
 mod search;
 mod settling;
 mod steps;
+mod support;
 mod threads;
 
 /// The number of steps of a run.

@@ -1,5 +1,6 @@
 //! `/v1/api-keys`: creates, lists and revokes the keys of the server API, at any node.
 
+use chat_proto::error::Refusal;
 use std::sync::Arc;
 
 use axum::{
@@ -117,17 +118,7 @@ fn parse(body: &[u8]) -> Result<ApiKeyRequest, String> {
 }
 
 async fn call(admin: &Admin, call: Call) -> Result<Vec<ApiKey>, ApiError> {
-    let caller = Caller::new(Arc::clone(&admin.parts.sessions), admin.shards()?.clone());
-    let reply = caller
-        .call(SYSTEM, call)
-        .await
-        .map_err(|refusal| match refusal.code {
-            Code::InvalidArgument => invalid(refusal.message),
-            code if code.retryable() => {
-                ApiError::unavailable(ErrorCode::Unavailable, refusal.message)
-            }
-            _ => ApiError::new(StatusCode::CONFLICT, ErrorCode::Conflict, refusal.message),
-        })?;
+    let reply = caller(admin)?.call(SYSTEM, call).await.map_err(refused)?;
     let Reply::ApiKeys(keys) = reply else {
         return Ok(Vec::new());
     };
@@ -140,4 +131,19 @@ async fn call(admin: &Admin, call: Call) -> Result<Vec<ApiKey>, ApiError> {
         key: None,
     };
     Ok(keys.into_iter().map(shown).collect())
+}
+
+pub(super) fn caller(admin: &Admin) -> Result<Caller, ApiError> {
+    Ok(Caller::new(
+        Arc::clone(&admin.parts.sessions),
+        admin.shards()?.clone(),
+    ))
+}
+
+pub(super) fn refused(refusal: Refusal) -> ApiError {
+    match refusal.code {
+        Code::InvalidArgument => invalid(refusal.message),
+        code if code.retryable() => ApiError::unavailable(ErrorCode::Unavailable, refusal.message),
+        _ => ApiError::new(StatusCode::CONFLICT, ErrorCode::Conflict, refusal.message),
+    }
 }

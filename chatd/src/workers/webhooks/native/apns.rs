@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{Alert, Sent, TTL_SECONDS, error_name, jwt};
 use crate::base::{clock, key_file};
-use crate::settings::table::PushSettings;
+use crate::settings::PushCredentials;
 use crate::workers::webhooks::client::Client;
 use crate::workers::webhooks::pushed::Pushed;
 
@@ -44,7 +44,7 @@ pub(crate) struct Apns {
 impl Apns {
     pub(super) fn load(
         path: &Path,
-        settings: &PushSettings,
+        settings: &PushCredentials,
         url: String,
         client: Client,
     ) -> Result<Self> {

@@ -8,7 +8,7 @@ use aws_lc_rs::{
     signature::{RSA_PKCS1_SHA256, RsaKeyPair},
 };
 use chat_proto::frame::NativePush;
-use chatd_core::schema::command::queues::FCM_DATA;
+use chatd_core::schema::command::queues::{FCM_DATA, split_provider};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::Mutex, time::timeout};
@@ -283,7 +283,7 @@ fn message(to: &NativePush, alert: &Alert, tag: &str) -> Value {
         message["data"]["badge"] = badge.to_string().into();
         message["apns"]["payload"]["aps"]["badge"] = badge.into();
     }
-    if to.provider != FCM_DATA {
+    if split_provider(to).0 != FCM_DATA {
         return message;
     }
     // Android passes a message to an app in the background only if it has no notification at any level.

@@ -264,7 +264,6 @@ fn push_and_channels() -> Vec<(&'static str, Body)> {
     let native = frame::NativePush {
         provider: "apns".into(),
         token: "0a1b2c".into(),
-        credentials: String::new(),
     };
     let from = Some(frame::history_get::From::AfterSeq(4));
     vec![

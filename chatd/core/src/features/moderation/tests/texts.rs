@@ -213,6 +213,8 @@ fn mutes_permissions_and_the_hook_apply_to_every_field_that_others_read() {
             app,
             allow: 0,
             deny: !Right::StartDirect.bit(),
+            limits: Default::default(),
+            webhooks: Default::default(),
         };
         team.node
             .call(

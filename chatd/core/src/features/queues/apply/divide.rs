@@ -62,7 +62,9 @@ fn step(
     trimming.has_undivided_queues = false;
     for mut queue in queues {
         if budget > 0 {
-            budget -= divide(&mut queue, own, budget, changes)?;
+            // Policies can have thousands of empty queues, and each takes a read.
+            let least = usize::from(queue.state.is_in_policy);
+            budget -= divide(&mut queue, own, budget, changes)?.max(least);
         }
         trimming.has_undivided_queues |= queue.state.undivided_from > 0;
         queue.close(changes);

@@ -212,7 +212,7 @@ pub(crate) fn settled(
         {
             continue;
         }
-        for queue in hook::find_subscribers(shard, &app, EventKind::PushNeeded) {
+        for queue in hook::find_subscribers(shard, &app, EventKind::PushNeeded)? {
             for device in &outcome.native {
                 let target: Option<PushTarget> = shard.load(&key(user, *device))?;
                 needed
@@ -228,7 +228,7 @@ pub(crate) fn settled(
         }
     }
     for (queue, events) in needed {
-        let mut queue = Queue::open(shard, queue)?;
+        let mut queue = Queue::of_subscriber(shard, queue)?;
         for event in events {
             queue.push(event, None, changes)?;
         }

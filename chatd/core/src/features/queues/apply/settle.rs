@@ -165,8 +165,8 @@ pub(crate) fn replay(shard: &View<'_>, replay: &Replay, changes: &mut Changes) -
 /// Deletes a batch of an orphaned queue's events, and at last its state.
 pub(crate) fn purge(shard: &View<'_>, purge: &Purge, changes: &mut Changes) -> Stepped<()> {
     let mut deleted = 0;
-    if read::is_orphaned(shard.settings(), purge.queue) {
-        let mut queue = Queue::open(shard, purge.queue)?;
+    let mut queue = Queue::open(shard, purge.queue)?;
+    if read::is_orphaned(shard.settings(), purge.queue, &queue.state) {
         while deleted < MAX_BATCH as u64 && queue.drop_oldest(changes)? {
             deleted += 1;
         }

@@ -20,7 +20,9 @@ use crate::shard::fact::{Change, Outcome};
 
 /// Whether the cluster has any webhook. Without one, a command does nothing for them.
 pub(crate) fn exist(shard: &View<'_>) -> bool {
-    shard.settings().is_some_and(|it| !it.webhooks.is_empty())
+    shard
+        .settings()
+        .is_some_and(|it| !it.webhooks.is_empty() || it.policy_events != 0)
 }
 
 /// Queues the event of a SEND, an operation or a group change, after the command has been applied.
@@ -94,8 +96,8 @@ pub(crate) fn queue(
     event: &QueuedEvent,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    for queue in hook::find_subscribers(shard, app, event.kind()) {
-        let mut queue = Queue::open(shard, queue)?;
+    for queue in hook::find_subscribers(shard, app, event.kind())? {
+        let mut queue = Queue::of_subscriber(shard, queue)?;
         queue.push(event.clone(), None, changes)?;
         queue.close(changes);
     }
@@ -110,7 +112,7 @@ fn emit(
     mut event: QueuedEvent,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let queues = hook::find_subscribers(shard, app, event.kind());
+    let queues = hook::find_subscribers(shard, app, event.kind())?;
     if queues.is_empty() {
         return Ok(());
     }
@@ -129,7 +131,7 @@ fn emit(
     }
     let body = shard.body(body_group, MsgId(event.msg_id));
     for queue in queues {
-        let mut queue = Queue::open(shard, queue)?;
+        let mut queue = Queue::of_subscriber(shard, queue)?;
         queue.push(event.clone(), Some(body), changes)?;
         queue.close(changes);
     }

@@ -19,7 +19,6 @@ fn phone(token: &str) -> To {
     To::Native(NativePush {
         provider: "fcm".into(),
         token: token.into(),
-        credentials: String::new(),
     })
 }
 

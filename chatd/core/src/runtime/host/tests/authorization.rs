@@ -452,7 +452,6 @@ fn body_of_a_capability(node: &mut Node, kind: &str, group: u64, message: i64) -
             let native = frame::NativePush {
                 provider: "fcm".into(),
                 token: "abc".into(),
-                credentials: String::new(),
             };
             Body::PushSubscribe(frame::PushSubscribe {
                 to: Some(frame::push_subscribe::To::Native(native)),

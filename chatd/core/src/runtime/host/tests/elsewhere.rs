@@ -39,7 +39,6 @@ use crate::runtime::storage::wal_space::{ENTRY_COST, MAX_WAIT_MS, WalAllowance};
 use crate::schema::command::compaction::Flush;
 use crate::schema::command::{BatchBuilder, Command};
 use crate::schema::settings::Settings;
-use crate::schema::settings::subscription::Subscription;
 
 const SHARD: ShardId = ShardId(1);
 
@@ -604,14 +603,10 @@ fn features_see_the_term_and_the_applied_settings_of_their_shard() {
     shard.state.settings = Some(Settings {
         epoch: 2,
         generation: 7,
-        webhooks: vec![Subscription::default(); 3],
         ..Settings::default()
     });
     let term = shard.state.replica.term();
     let mut leading = shard.leading().unwrap();
     let (_, cx) = leading.features(&mut shared);
-    assert_eq!(
-        (cx.term, cx.epoch, cx.generation, cx.webhooks),
-        (term, 2, 7, 3)
-    );
+    assert_eq!((cx.term, cx.epoch, cx.generation), (term, 2, 7));
 }

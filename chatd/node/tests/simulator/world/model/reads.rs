@@ -65,11 +65,14 @@ impl Play<'_> {
             paths.push(Box::pin(self.list(app, list)));
             paths.push(Box::pin(self.api_directory(app)));
             paths.push(Box::pin(self.reports(app)));
+            paths.push(Box::pin(self.group_logs(app)));
         }
         for group in 0..model.groups.len() {
             paths.push(Box::pin(self.sanctions(group)));
         }
         paths.push(Box::pin(self.downloads()));
+        paths.push(Box::pin(self.deliveries()));
+        paths.push(Box::pin(self.apps()));
         paths.push(Box::pin(self.queues()));
         all(paths).await;
     }
@@ -458,7 +461,7 @@ impl Play<'_> {
     }
 
     /// A read of the server API at a group's home. The user 0 is the backend itself.
-    async fn api_read_group(
+    pub(super) async fn api_read_group(
         &self,
         app: &str,
         user: u64,
@@ -673,7 +676,7 @@ impl Play<'_> {
 }
 
 /// The events in all pages of a history. A page ends at a join, even if it is short.
-async fn all_pages(page: impl AsyncFn(i64) -> Option<Body>) -> Vec<frame::Event> {
+pub(super) async fn all_pages(page: impl AsyncFn(i64) -> Option<Body>) -> Vec<frame::Event> {
     let (mut events, mut next) = (Vec::new(), Some(0));
     while let Some(from) = next
         && let Some(Body::HistoryPage(page)) = page(from).await
@@ -685,7 +688,7 @@ async fn all_pages(page: impl AsyncFn(i64) -> Option<Body>) -> Vec<frame::Event>
     events
 }
 
-fn body_of(answer: Option<ToSession>) -> Option<Body> {
+pub(super) fn body_of(answer: Option<ToSession>) -> Option<Body> {
     match answer? {
         ToSession::Answer { body, .. } => Some(body),
         other => panic!("{other:?}"),

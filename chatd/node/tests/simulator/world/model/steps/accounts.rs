@@ -231,7 +231,6 @@ impl Play<'_> {
         let native = frame::NativePush {
             provider: "fcm".into(),
             token: token.to_string(),
-            credentials: String::new(),
         };
         let to = Some(push_subscribe::To::Native(native));
         let phone = (who, self.phones[who]);

@@ -169,7 +169,13 @@ impl Play<'_> {
             Ok(Reply::Policy(policy)) => policy.version,
             other => panic!("{other:?}"),
         };
-        let change = Call::Policy(PolicyChange { app, allow, deny });
+        let change = Call::Policy(PolicyChange {
+            app,
+            allow,
+            deny,
+            limits: Default::default(),
+            webhooks: Default::default(),
+        });
         let newest = version(cluster.service_at_home(home_of(app), change).await);
         let await_policy = async |shard| {
             let check = async || {
