@@ -1,4 +1,4 @@
-// The lint rules for the SDK, the page, and their tests and scripts.
+// The lint rules for the SDK, the page, the console, and their tests and scripts.
 import js from "@eslint/js";
 import typescript from "typescript-eslint";
 

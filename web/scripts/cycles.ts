@@ -1,6 +1,6 @@
 /**
- * Fails if the SDK's imports form a cycle among files, or among the entries of a folder. A folder `x/` and the file
- * `x.ts` beside it are one entry. Imports of types, re-exports and dynamic imports count too.
+ * Fails if the imports of the SDK or the console form a cycle among files, or among the entries of a folder. A folder
+ * `x/` and the file `x.ts` beside it are one entry. Imports of types, re-exports and dynamic imports count too.
  */
 
 import { readFileSync } from "node:fs";
@@ -73,7 +73,8 @@ function reportCycles(kind: string, graph: Graph): void {
 
 const project = ts.readJsonConfigFile("tsconfig.package.json", (path) => readFileSync(path, "utf8"));
 const { fileNames, options } = ts.parseJsonSourceFileConfigFileContent(project, ts.sys, process.cwd());
-const imports = fileNames.flatMap((path) => importsOf(relative(".", path), options));
+const sources = [...fileNames, ...ts.sys.readDirectory("console", [".ts", ".tsx"])];
+const imports = sources.flatMap((path) => importsOf(relative(".", path), options));
 if (imports.length === 0) throw new Error("tsconfig.package.json names no file with an import");
 const files = toGraph(imports, ({ from, to }) => [from, to]);
 reportCycles("files", files);

@@ -29,6 +29,8 @@ try {
   execFileSync("tsx", ["scripts/unicode.ts", "--check"], { stdio: "inherit" });
   await build({ logLevel: "warn", build: { outDir: join(scratch, "page") } });
   compare("../chatd/page", join(scratch, "page"));
+  await build({ configFile: "vite.console.config.ts", logLevel: "warn", build: { outDir: join(scratch, "console") } });
+  compare("../chatd/console", join(scratch, "console"));
   const manifest = join(scratch, "package.json");
   execFileSync("tsx", ["scripts/root-manifest.ts", manifest], { stdio: "inherit" });
   if (readFileSync(manifest, "utf8") !== readFileSync("../package.json", "utf8")) outOfDate("../package.json");

@@ -53,7 +53,8 @@ pub(crate) fn run(check: bool) -> anyhow::Result<ExitCode> {
         bail!("cannot generate the web files: {missing}");
     }
     let script = if check { "check:generated" } else { "generate" };
-    let mut drifted = !step("web/sdk/gen and chatd/page", &mut npm::script(script))?;
+    let outputs = "web/sdk/gen, chatd/page and chatd/console";
+    let mut drifted = !step(outputs, &mut npm::script(script))?;
     for (path, program, argument) in GENERATED {
         let output = cargo(&["run", "--quiet", "--locked", "--package", program])
             .args(["--bin", program, "--", argument])

@@ -69,6 +69,8 @@ pub(super) fn of_crates(names: &[&str], targets: &[String]) -> Result<Files> {
     if names.contains(&"chatd") {
         let page = read(&root().join("chatd/page/licenses.txt"))?;
         texts.push(("The web chat".to_owned(), page));
+        let console = read(&root().join("chatd/console/licenses.txt"))?;
+        texts.push(("The console".to_owned(), console));
     }
     let rust = Path::new(&rustc_prints("sysroot")?).join("share/doc/rust/COPYRIGHT-library.html");
     let files = [
