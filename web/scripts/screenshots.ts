@@ -1,4 +1,4 @@
-/** Fills a node with sample conversations and photographs the page: `npm run screenshots -- DIRECTORY`. */
+/** Fills a node with sample conversations and photographs the page and the console: `npm run screenshots -- DIRECTORY`. */
 
 import { join } from "node:path";
 import { upload } from "../sdk/media.js";
@@ -6,6 +6,7 @@ import type { BrowserContextOptions, Page } from "playwright-core";
 import { act, Browsers, button, composer, message, say } from "../tests/support/browser.js";
 import { Host, sendLines } from "../tests/support/host.js";
 import { Server } from "../tests/support/server.js";
+import { photographConsole } from "./console-screenshots.js";
 
 const DIRECTORY = process.argv[2] ?? "../target/screenshots";
 const server = await Server.start();
@@ -137,3 +138,4 @@ try {
 } finally {
   await Promise.all([host.close(), browsers.close(), server.stop()]);
 }
+await photographConsole(DIRECTORY);
