@@ -2,6 +2,7 @@
 
 import { DELETED } from "../convert.js";
 import type { Entry, Message, Operation, PendingOperation, Preview, Reaction, ReactionEvent } from "../types.js";
+import { toUtf8 } from "../utf8.js";
 
 /** The message after the operation, or undefined if it is deleted for this user. Repeating an operation is harmless. */
 export function applyOperation(message: Message, operation: Operation): Message | undefined {
@@ -39,7 +40,7 @@ export function preview(
 /** The event with which the backend has removed a text has only its 32-bit FNV-1a hash. */
 function withdrawnName(emoji: string): string {
   const step = (hash: number, byte: number): number => Math.imul(hash ^ byte, 0x01000193) >>> 0;
-  return `removed:${new TextEncoder().encode(emoji).reduce(step, 0x811c9dc5)}`;
+  return `removed:${toUtf8(emoji).reduce(step, 0x811c9dc5)}`;
 }
 
 function react(reactions: readonly Reaction[], { emoji, removed, mine }: ReactionEvent): Reaction[] {
