@@ -2,14 +2,14 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { writeFileSync } from "node:fs";
+import { readdirSync, writeFileSync } from "node:fs";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import NodeSocket, { WebSocketServer } from "ws";
 import { createEncryptedGroup, downloadEncrypted, uploadEncrypted } from "../sdk/e2ee.js";
 import { decode, encode } from "../sdk/frames.js";
-import { deleteFile, listFiles, mediaUrl, upload } from "../sdk/media.js";
+import { deleteFile, listFiles, mediaUrl, sendFiles, upload } from "../sdk/media.js";
 import { ErrorCode, memoryStorage, type ChatClient, type MediaContent } from "../sdk/node.js";
 import { sendVoiceMessage, type Recording } from "../sdk/voice.js";
 import { chatctl } from "./support/chatctl.js";
@@ -196,4 +196,24 @@ test("a refused message leaves no upload behind", async () => {
   const recording = { file: new Blob(["audio"]), durationMs: 20 } as Recording;
   await assert.rejects(sendVoiceMessage(quy, 12_345n, recording), { code: ErrorCode.NOT_FOUND });
   assert.equal(await fileCount(quy), 0);
+});
+
+test("the file of an encrypted message leaves the store when the backend deletes its group", async (t) => {
+  // The sweep runs as often as uploads time out.
+  const quick = await Server.start(["--dev", "--set=media.upload_timeout_s=2"]);
+  t.after(() => quick.stop());
+  const sam = await device(quick, "sam");
+  const [doomed, other] = [await createEncryptedGroup(sam, "Doomed", []), await createEncryptedGroup(sam, "Other", [])];
+  await sendFiles(sam, other.id, [new Blob(["stays"])]);
+  const stored = (): string[] =>
+    readdirSync(join(quick.dataDirectory, "media"), { recursive: true, withFileTypes: true })
+      .filter((it) => it.isFile())
+      .map(({ name }) => name)
+      .sort();
+  const [kept, files] = [await listFiles(sam), stored()];
+  await sendFiles(sam, doomed.id, [new Blob(["goes"])]);
+  assert.ok(stored().length > files.length);
+  await quick.api("DELETE", `groups/${doomed.id}`);
+  await eventually(() => listFiles(sam), kept);
+  await eventually(stored, files);
 });
