@@ -15,6 +15,7 @@ import type { ChatOptions } from "./options.js";
 import { APP_DEFAULTS, fromPermissions, GROUP_DEFAULTS } from "./permissions.js";
 import { localUrls } from "./storage/local-files.js";
 import { DRAFT_PREFIX, draftKey, readQueued, type Queued } from "./storage/records.js";
+import { Streams } from "./streams.js";
 import type * as T from "./types.js";
 import { Typists } from "./typists.js";
 import { toUtf8 } from "./utf8.js";
@@ -39,6 +40,8 @@ export type MessageRef = Pick<T.Message, "conversation" | "id">;
 type AnyMessageRef = Record<keyof MessageRef, T.Id>;
 
 export class ChatClient extends Connection {
+  /** @internal The timelines show them. */
+  readonly streams = new Streams();
   /** The highest message id that was seen in each conversation, so that a reply sorts after it (R38). */
   readonly #newest = new Map<T.Target, bigint>();
   readonly #typingAt = new Map<bigint, number>();
@@ -56,6 +59,7 @@ export class ChatClient extends Connection {
     if (options.cache && options.storage) this.#cache = new ViewCache(this, options.storage);
     this.on("message", (message) => {
       this.#saw(message);
+      this.streams.finish(message);
       this.#typists.set(message.conversation, message.sender, false);
     });
     this.on("group", ({ conversation, deleted }) => {
@@ -70,8 +74,10 @@ export class ChatClient extends Connection {
       if (this.status === "connecting") this.ready().then(drop, () => undefined);
     });
     this.on("typing", ({ conversation, user, on }) => this.#typists.set(conversation, user, on));
-    this.on("status", () => {
+    this.on("signal", (signal) => this.streams.add(signal));
+    this.on("status", ({ status }) => {
       this.#typists.clear();
+      if (status === "closed") this.streams.clear();
       // With a token function, the drafts are read only now.
       for (const [name, user] of [...this.#ids]) this.learnName(name, user);
       this.#syncAccountData();

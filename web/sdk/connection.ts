@@ -468,6 +468,13 @@ export abstract class Connection extends Emitter<ChatEvents> {
     } else if (body.case === "typing") {
       const { conversation, user, on } = body.value;
       this.emit("typing", { conversation, user, on });
+    } else if (body.case === "signal") {
+      const { conversation, user, type, data } = body.value;
+      try {
+        this.emit("signal", { conversation, user, type, data: JSON.parse(data) });
+      } catch {
+        // A signal that is not JSON counts as lost.
+      }
     } else if (body.case === "floor" || body.case === "voice") {
       this.emit("voiceFrame", body);
     } else if (body.case === "presence") {

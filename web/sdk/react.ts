@@ -12,7 +12,7 @@ import { SearchResults } from "./search/results.js";
 import { memoryStorage } from "./storage/storage.js";
 import { isAboutToken, readToken } from "./token.js";
 import type { Conversation, DraftOptions, DraftTarget, Entry, Id, Me, Message, PendingMessage } from "./types.js";
-import type { Pin, Preview, Status, Target, ThreadSummary } from "./types.js";
+import type { Pin, Preview, Status, StreamedMessage, Target, ThreadSummary } from "./types.js";
 import { useView } from "./use-view.js";
 import type { Timeline } from "./views/timeline.js";
 import type { UnreadThread } from "./views/unread.js";
@@ -128,6 +128,8 @@ export interface ConversationState {
   readonly entries: readonly Preview[];
   /** The refused and the unsent messages. */
   readonly pending: readonly PendingMessage[];
+  /** The messages that a backend is still writing. */
+  readonly streams?: readonly StreamedMessage[];
   readonly loaded: boolean;
   readonly error: ChatError | undefined;
   readonly hasOlder: boolean;
@@ -258,6 +260,7 @@ function useTimeline(
   const ignore = (): void => undefined;
   return {
     ...{ entries, pending, loaded, error, hasOlder, setDraft },
+    streams: timeline?.streams ?? [],
     isDeleted: timeline?.isDeleted ?? false,
     loadOlder: () => void timeline?.loadOlder(),
     typists: conversation === undefined ? [] : (client?.typists(conversation) ?? []),

@@ -279,6 +279,29 @@ export interface Typing {
   readonly on: boolean;
 }
 
+/** Data that the app's backend shows in a conversation. It is never stored, and may be lost. */
+export interface Signal {
+  readonly conversation: bigint;
+  /** The user in whose name it is sent. */
+  readonly user: bigint;
+  /** A name that the app has chosen, or `stream` for a piece of a streamed message. */
+  readonly type: string;
+  /** The parsed JSON. */
+  readonly data: unknown;
+}
+
+/** A message that a backend is still writing. The finished message replaces it. */
+export interface StreamedMessage {
+  readonly conversation: bigint;
+  readonly sender: bigint;
+  /** The id that the backend has given it. Two senders may use the same. */
+  readonly id: string;
+  /** The text so far. */
+  readonly text: string;
+  /** The root of the thread in which this will be a reply. */
+  readonly thread?: bigint;
+}
+
 export interface Presence {
   readonly user: bigint;
   readonly online: boolean;
@@ -458,6 +481,7 @@ export interface ChatEvents {
   /** @internal This client has blocked or unblocked a user. */
   blocks: undefined;
   typing: Typing;
+  signal: Signal;
   /** @internal A frame for `chatd-client/voice`. */
   voiceFrame: Extract<Body, { case: "floor" | "voice" }>;
   presence: Presence;

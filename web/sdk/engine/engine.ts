@@ -37,6 +37,7 @@ const CAPABILITIES = [
   "threads",
   "pins",
   "mentions",
+  "signals",
 ];
 /** A session that lasted this long resets the backoff. */
 const STABLE_SESSION_MS = 5_000;

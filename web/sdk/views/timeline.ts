@@ -2,8 +2,9 @@
 
 import { ErrorCode, type ChatError } from "../errors.js";
 import { isGroup, max, toId } from "../ids.js";
+import { streamOf } from "../streams.js";
 import type { ChatEvents, Conversation, Entry, Id, Message, Operation, Page } from "../types.js";
-import type { PendingMessage, PendingOperation, Preview, Target } from "../types.js";
+import type { PendingMessage, PendingOperation, Preview, StreamedMessage, Target } from "../types.js";
 import type { ViewCache } from "./cache.js";
 import { operate, preview } from "./operations.js";
 import { readAhead } from "./read-ahead.js";
@@ -57,6 +58,8 @@ export class Timeline extends View {
   #hasPaged = false;
   /** The id of the departure that has last emptied the view. Earlier events of a backlog must not fill it again. */
   #leftAt = 0n;
+  /** The last user whose stream has made this view look up its name again. */
+  #stranger: bigint | undefined;
 
   /** @internal */
   constructor(
@@ -72,6 +75,7 @@ export class Timeline extends View {
     this.follow("group", (notice) => this.#arrived(notice));
     for (const name of ["edit", "delete", "reaction"] as const) this.follow(name, (it) => this.#operate(it));
     this.follow("change", () => this.notify());
+    this.onClose(client.streams.on("change", (conversation) => this.#streamed(conversation)));
     this.follow("sent", (sent) => this.#sent(sent));
     this.follow("operationSent", (it) => this.#operationSent(it));
     this.follow("gap", () => {
@@ -97,6 +101,15 @@ export class Timeline extends View {
       this.entries.slice(-100).some((entry) => entry.kind === "message" && entry.clientId === clientId);
     const all = [...this.client.refused, ...this.client.pending];
     return all.filter((it) => this.#isHere(it) && this.#isInScope(it) && !isStored(it));
+  }
+
+  /** The messages that a backend is still writing, in the order of their first pieces. Show them below the entries. */
+  get streams(): StreamedMessage[] {
+    // A page can bring the finished message before its event does.
+    const isStored = ({ sender, id }: StreamedMessage): boolean =>
+      this.entries.slice(-100).some((entry) => entry.sender === sender && streamOf(entry) === id);
+    const all = this.isDeleted ? [] : this.client.streams.in(this.conversation);
+    return all.filter((it) => this.#isInScope(it) && !isStored(it));
   }
 
   /** The entries as they will be once the user's unsent edits, deletions and reactions have reached the server. */
@@ -387,7 +400,7 @@ export class Timeline extends View {
     return to === this.conversation || to === this.#name || this.client.idOf(to) === (this.conversation ?? 0n);
   }
 
-  #isInScope(it: Entry | PendingMessage): boolean {
+  #isInScope(it: Entry | PendingMessage | StreamedMessage): boolean {
     return !this.scope || ("thread" in it && it.thread === this.scope.root);
   }
 
@@ -424,6 +437,17 @@ export class Timeline extends View {
     if (this.#arrivals.push(entry) > RECENT_EVENTS) this.#arrivals.shift();
     // The server chooses where a page ends, which must not hide a change of devices.
     if (this.#isInRange(entry.id) || (entry.kind === "notice" && entry.devices !== undefined)) this.#insert([entry]);
+  }
+
+  /** A signal has no sender's name, so a view whose peer did not exist when it was opened asks for the id again. */
+  #streamed(conversation: bigint): void {
+    if (conversation === this.conversation) return this.notify();
+    if (this.conversation !== undefined || isGroup(conversation) || conversation === this.#stranger) return;
+    this.#stranger = conversation;
+    this.#resolveName().then(
+      () => this.changed(),
+      () => (this.#stranger = undefined),
+    );
   }
 
   /** Shows a confirmed message at once, because its event comes a little later. */

@@ -3,9 +3,11 @@
 import type { Connection } from "../connection.js";
 import { Emitter } from "../emitter.js";
 import type { ChatError } from "../errors.js";
+import type { Streams } from "../streams.js";
 import type { ChatEvents, Entry, Flags, Page, Profile, Target } from "../types.js";
 
 export interface ViewSource extends Connection {
+  readonly streams: Streams;
   history(
     conversation: bigint,
     options: { before?: bigint; after?: bigint; limit?: number },
@@ -55,7 +57,7 @@ export abstract class View extends Emitter<{ change: undefined }> {
     this.notify();
   }
 
-  /** Like `changed`, for a change of the client's queue or drafts. */
+  /** Like `changed`, for a change of the client's queue, drafts or streams. */
   protected notify(): void {
     if (this.#isChangeDue) return;
     this.#isChangeDue = true;
