@@ -1,6 +1,6 @@
 /** The open conversation: its header, its messages, the composer, and the panel of its open thread. */
 
-import { useEffect, useLayoutEffect, useMemo, useState, type DragEvent, type ReactElement } from "react";
+import { useEffect, useLayoutEffect, useMemo, useReducer, useState, type DragEvent, type ReactElement } from "react";
 import { isOpaque } from "../../directory.js";
 import { ErrorCode, isGroup, may } from "../../index.js";
 import type { Allowed, DraftTarget, PendingMessage, Target, Timeline } from "../../index.js";
@@ -79,7 +79,8 @@ function OpenConversation({
   const root = isFixed ? model.given.thread : place.thread;
   const open =
     id === undefined || root === undefined || timeline.isDeleted ? undefined : { conversation: id, thread: root };
-  const thread = useView(() => open && client.thread({ ...open, id: open.thread }), [open?.thread]);
+  const [, render] = useReducer((renders: number) => renders + 1, 0);
+  const thread = useView(() => open && client.thread({ ...open, id: open.thread }), [open?.thread], render);
   const wait = useSlowMode(peer ? undefined : details, [timeline, thread]);
   // Without threads, the conversation shows a reply itself.
   const goal = useMemo(

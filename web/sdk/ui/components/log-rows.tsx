@@ -118,7 +118,7 @@ function useRowsInUse({ scroller, lines, start, end, timeline }: Props): readonl
 }
 
 /** What a row can show of these users. */
-function stampOf({ people, account }: Model, users: readonly bigint[]): string {
+export function stampOf({ people, account }: Model, users: readonly bigint[]): string {
   let stamp = "";
   for (const id of users) {
     const { name, displayName = account.storedNames.get(id), avatarUrl } = people.profile(id) ?? {};
@@ -153,6 +153,6 @@ const Notice = memo(
   (old, now) => old.notices[0] === now.notices[0] && old.stamp === now.stamp && old.isDirect === now.isDirect,
 );
 
-function isOneRun(before: Entry | undefined, entry: Entry): boolean {
+export function isOneRun(before: Entry | undefined, entry: Pick<Entry, "sender" | "sentAt">): boolean {
   return before?.kind === "message" && before.sender === entry.sender && entry.sentAt - before.sentAt < RUN_GAP_MS;
 }

@@ -12,6 +12,7 @@ import { toLines } from "./log-lines.js";
 import { useLogPosition, type LogSource } from "./log-position.js";
 import { Rows, type RowOptions } from "./log-rows.js";
 import { PendingRow } from "./pending-row.js";
+import { StreamRows } from "./stream-rows.js";
 
 /** What the log of a conversation and that of its open thread have in common. */
 export interface LogOptions extends RowOptions {
@@ -85,6 +86,9 @@ export function MessageLog(props: Props): ReactElement {
     </p>
   );
   const loading = <p className="notice">{isOffline ? t("log.offline") : t("common.loading")}</p>;
+  const last = lines.findLast((it) => !it.isFolded)?.entry;
+  const isWhole = !error && !hasOlder && !isCached && !timeline.isDeleted;
+  const isEmpty = isWhole && thread === undefined && !last && pending.length === 0;
   return (
     <>
       <div
@@ -104,16 +108,7 @@ export function MessageLog(props: Props): ReactElement {
         >
           {start === 0 &&
             (failure ??
-              (hasOlder || isCached ? (
-                loading
-              ) : root === null ? (
-                <p className="notice">{t("thread.noRoot")}</p>
-              ) : (
-                thread === undefined &&
-                lines.every((it) => it.isFolded) &&
-                pending.length === 0 &&
-                !timeline.isDeleted && <p className="notice">{t("log.empty")}</p>
-              )))}
+              (hasOlder || isCached ? loading : root === null && <p className="notice">{t("thread.noRoot")}</p>))}
           <RowModelContext.Provider value={steady}>
             <Rows
               {...{
@@ -132,6 +127,16 @@ export function MessageLog(props: Props): ReactElement {
               }}
               revision={`${account.revision} ${pins?.revision}`}
             />
+            {!hasNewer && end === lines.length && (
+              <StreamRows
+                {...{ timeline, isDirect }}
+                revision={timeline.revision}
+                before={last?.id === thread ? undefined : last}
+                foldsReplies={summaries !== undefined}
+              >
+                {isEmpty && <p className="notice">{t("log.empty")}</p>}
+              </StreamRows>
+            )}
           </RowModelContext.Provider>
           {hasNewer && end === lines.length && (failure ?? loading)}
           {pending.map((message) => (
