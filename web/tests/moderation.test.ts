@@ -159,6 +159,30 @@ for (const channel of [false, true]) {
   });
 }
 
+test("a stored copy drops a text reaction that the backend has removed while the device was offline", async () => {
+  const options = { storage: memoryStorage(), cache: true };
+  const [phone, troll] = [await server.user("reader", options), await server.user("troll")];
+  const sent = await troll.send("reader", "hello");
+  const timeline = phone.timeline(troll.id);
+  const reactions = ({ entries }: Timeline): string[] =>
+    entries.flatMap((it) => (it.kind === "message" ? it.reactions.map(({ emoji }) => emoji) : []));
+  await until("the message is loaded", () => timeline.loaded && timeline.entries.length);
+  for (const emoji of ["đồ ngốc", "👍"]) await troll.react(sent, emoji);
+  await eventually(() => reactions(timeline).sort(), ["đồ ngốc", "👍"]);
+  await phone.close();
+  const path = `users/reader/conversations/${troll.id}/messages/${sent.id}/reactions/${encodeURIComponent("đồ ngốc")}`;
+  await server.api("DELETE", path);
+  // No view is open, so only the event can change the copy.
+  const again = server.client("reader", options);
+  const events = collect(again, "reaction");
+  await until("the removal arrives", () => events.some(({ emoji }) => emoji.startsWith("removed:")));
+  await again.close();
+  const offline = server.client("reader", { ...options, url: `http://127.0.0.1:${await ownPort()}` });
+  const copy = offline.timeline(troll.id);
+  await until("the copy is shown", () => copy.isCached);
+  assert.deepEqual(reactions(copy), ["👍"]);
+});
+
 test("the sender sees what the hook has rejected or replaced", async (context) => {
   const hook = createServer((request, response) => {
     void text(request).then((body) => {
@@ -185,28 +209,4 @@ test("the sender sees what the hook has rejected or replaced", async (context) =
   await eventually(() => texts(timeline.preview), ["***"]);
   await ana.edit(sent, "darn again");
   await eventually(() => texts(timeline.preview), ["*** again"]);
-});
-
-test("a stored copy drops a text reaction that the backend has removed while the device was offline", async () => {
-  const options = { storage: memoryStorage(), cache: true };
-  const [phone, troll] = [await server.user("reader", options), await server.user("troll")];
-  const sent = await troll.send("reader", "hello");
-  const timeline = phone.timeline(troll.id);
-  const reactions = ({ entries }: Timeline): string[] =>
-    entries.flatMap((it) => (it.kind === "message" ? it.reactions.map(({ emoji }) => emoji) : []));
-  await until("the message is loaded", () => timeline.loaded && timeline.entries.length);
-  for (const emoji of ["đồ ngốc", "👍"]) await troll.react(sent, emoji);
-  await eventually(() => reactions(timeline).sort(), ["đồ ngốc", "👍"]);
-  await phone.close();
-  const path = `users/reader/conversations/${troll.id}/messages/${sent.id}/reactions/${encodeURIComponent("đồ ngốc")}`;
-  await server.api("DELETE", path);
-  // No view is open, so only the event can change the copy.
-  const again = server.client("reader", options);
-  const events = collect(again, "reaction");
-  await until("the removal arrives", () => events.some(({ emoji }) => emoji.startsWith("removed:")));
-  await again.close();
-  const offline = server.client("reader", { ...options, url: `http://127.0.0.1:${await ownPort()}` });
-  const copy = offline.timeline(troll.id);
-  await until("the copy is shown", () => copy.isCached);
-  assert.deepEqual(reactions(copy), ["👍"]);
 });
