@@ -1,6 +1,7 @@
-"""R65 to R67: presence and typing."""
+"""R65 to R67 and R153: presence, typing and signals."""
 
 from chat.page import ERRORS
+from rules.backend import server_api
 from rules.case import rule
 from rules.sending import with_group
 
@@ -118,3 +119,21 @@ async def typing_in_a_group_reaches_the_other_members_only(world):
         assert not session.now_here("typing")
     errors = [error.code for error in carol.now_here("error")]
     assert set(errors) <= {ERRORS["NOT_MEMBER"][0]}
+
+
+@rule("R153")
+async def a_signal_reaches_only_sessions_with_the_capability_and_is_not_stored(world):
+    alice = await world.session("alice")
+    bob = await world.session("bob", capabilities=["signals"])
+    carol = await world.session("carol", capabilities=["edits"])
+    for session in (carol, bob):
+        body = {"from": alice.name, "to": {"user": session.name}, "type": "score", "data": [2, 1]}
+        await server_api(world, "POST", "/signals", body)
+    signal = await bob.next("signal")
+    assert (signal.conversation, signal.user) == (alice.user, alice.user)
+    assert (signal.type, signal.data) == ("score", "[2,1]")
+    await carol.ping()
+    assert not carol.now_here("signal")
+    bob = await world.again(bob, capabilities=["signals"])
+    await bob.ping()
+    assert bob.welcome.inboxHead == 0 and not bob.now_here("signal")
