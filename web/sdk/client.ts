@@ -596,7 +596,7 @@ export class ChatClient extends Connection {
   /** Asks for a push notification whenever this device misses a message. */
   async subscribePush(target: T.PushTarget): Promise<void> {
     if ("provider" in target) {
-      const value = { provider: target.provider, token: target.token };
+      const value = { provider: [target.provider, target.credentials].filter(Boolean).join(":"), token: target.token };
       await this.request({ case: "pushSubscribe", value: { to: { case: "native", value } } }, "done");
       return;
     }

@@ -445,7 +445,12 @@ export interface AccountDatum {
 /** The result of `PushSubscription.toJSON()` in a browser, or the token of a mobile app. */
 export type PushTarget =
   | { readonly endpoint?: string; readonly keys?: Readonly<Record<string, string>> }
-  | { readonly provider: "apns" | "fcm" | "fcm-data"; readonly token: string };
+  | {
+      readonly provider: "apns" | "fcm" | "fcm-data";
+      readonly token: string;
+      /** The `name` of the server's `push.credentials` that reach this build of the app. */
+      readonly credentials?: string;
+    };
 
 /** One page of a list. Pass `next` to the same method for the following page; it is absent on the last. */
 export interface Page<Item, Cursor> {

@@ -1720,6 +1720,93 @@ spec:
                     x-kubernetes-validations:
                     - message: 'push.contact must start with mailto: or https://, such as mailto:ops@example.com.'
                       rule: self.startsWith('mailto:') || self.startsWith('https://')
+                  credentials:
+                    description: The APNs and FCM credentials of single apps, which replace `apns` and `fcm` for them.
+                    items:
+                      description: The push credentials of one app. It has `apns`, `fcm` or both.
+                      properties:
+                        apns:
+                          description: The credentials for iOS.
+                          nullable: true
+                          properties:
+                            keyId:
+                              description: The ID of that key, which has 10 letters and digits.
+                              pattern: ^[A-Za-z0-9]{10}$
+                              type: string
+                            keySecretRef:
+                              description: A Secret with the `.p8` file of an APNs authentication key. The nodes read the key when they start.
+                              properties:
+                                key:
+                                  description: The key of the entry in the Secret.
+                                  type: string
+                                name:
+                                  description: The name of the Secret.
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                  type: string
+                              required:
+                              - key
+                              - name
+                              type: object
+                            sandbox:
+                              default: false
+                              description: Whether the nodes use Apple's sandbox server, which development builds of an app need.
+                              type: boolean
+                            teamId:
+                              description: The ID of the Apple developer team, which has 10 letters and digits.
+                              pattern: ^[A-Za-z0-9]{10}$
+                              type: string
+                            topic:
+                              description: The bundle ID of the app, such as `com.example.chat`.
+                              pattern: ^[-A-Za-z0-9.]+$
+                              type: string
+                          required:
+                          - keyId
+                          - keySecretRef
+                          - teamId
+                          - topic
+                          type: object
+                        app:
+                          description: The app.
+                          maxLength: 128
+                          pattern: ^[^;]+$
+                          type: string
+                        fcm:
+                          description: The credentials for Android.
+                          nullable: true
+                          properties:
+                            keySecretRef:
+                              description: A Secret with the JSON key of a service account that may send with Firebase Cloud Messaging. The nodes read the key when they start.
+                              properties:
+                                key:
+                                  description: The key of the entry in the Secret.
+                                  type: string
+                                name:
+                                  description: The name of the Secret.
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                  type: string
+                              required:
+                              - key
+                              - name
+                              type: object
+                          required:
+                          - keySecretRef
+                          type: object
+                        name:
+                          description: The name that a device gives after its provider, as in `apns:sandbox`. Without it, the credentials serve the devices that give none.
+                          maxLength: 32
+                          nullable: true
+                          pattern: ^[-A-Za-z0-9._]+$
+                          type: string
+                      required:
+                      - app
+                      type: object
+                      x-kubernetes-validations:
+                      - message: An entry of push.credentials needs apns or fcm.
+                        rule: has(self.apns) || has(self.fcm)
+                    maxItems: 200
+                    type: array
                   fcm:
                     description: Turns on notifications to Android apps through Firebase Cloud Messaging.
                     nullable: true

@@ -57,6 +57,10 @@ fn as_text(settings: &Settings, nodes: &[Listening]) {
     if settings.dev {
         next_steps(nodes, &mut lines);
     }
+    if let Some(address) = nodes.first().and_then(|it| it.api).filter(|_| settings.dev) {
+        lines.push(String::new());
+        lines.push(format!("Open the console: http://{address}/console/"));
+    }
     if settings.serves_web()
         && let Some(address) = nodes.first().and_then(|node| node.clients.first())
     {
@@ -67,9 +71,6 @@ fn as_text(settings: &Settings, nodes: &[Listening]) {
         };
         lines.push(String::new());
         lines.push(format!("Open the web chat: {scheme}://{address}/"));
-    }
-    if let Some(address) = nodes.first().and_then(|it| it.api).filter(|_| settings.dev) {
-        lines.push(format!("Open the console:  http://{address}/console/"));
     }
     // A closed standard output is no reason to stop.
     drop(std::io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));

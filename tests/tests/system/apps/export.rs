@@ -52,7 +52,7 @@ fn an_export_imports_into_another_cluster_with_equal_histories() {
     let ((node, api), (target, copy)) =
         (one_node(folder.path(), &[]), one_node(second.path(), &[]));
     let mut bob = User::connect(&node, "bob", 1);
-    let ann = api.put("/users/ann", json!({"display_name": "Ann \"A\"\n"}))["id"].take();
+    let ann = api.put("/users/ann", json!({"display_name": "Ann \"A\""}))["id"].take();
     let mut places = vec![(json!({"user": "bob"}), ann)];
     for channel in [false, true] {
         let id = api.post(

@@ -396,6 +396,8 @@ fn an_app_uses_only_its_own_credentials_and_a_device_can_name_some() -> Result<(
         backend.received().len() == 3
     });
     let mut tokens = Vec::from_iter(providers.pushes().into_iter().map(|it| it.device));
+    // The checks of the credentials have no device, or one of zeros.
+    tokens.retain(|it| it.len() == 2);
     tokens.sort();
     assert_eq!(tokens, ["5a", "6a"]);
     Ok(())

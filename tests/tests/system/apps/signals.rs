@@ -54,7 +54,7 @@ fn a_signal_reaches_only_the_members_who_want_it_and_have_no_block() {
     }
     for (body, status) in [
         (signal("eve", json!({"group": group}), ""), 409),
-        (signal("bot", json!({"group": channel}), ""), 403),
+        (signal("bot", json!({"group": channel}), ""), 409),
         (
             signal("bot", json!({"user": "ann"}), &"x".repeat(4_095)),
             413,

@@ -177,10 +177,9 @@ fn a_webhook_beyond_those_in_the_settings_is_delivered_retried_asked_and_purged(
     wait_for(&good, "retried");
 
     put("hook", &good, "message.before_send");
-    let mut ann = User::connect(&node, "ann", 1);
     let send = json!({"clientMsgId": "", "to": {"name": "bob"}, "content": {"text": "checked"}});
     until("the hook is asked", || {
-        ann.ask("send", send.clone())["error"].is_null()
+        User::connect(&node, "ann", 1).ask("send", send.clone())["error"].is_null()
     });
     wait_for(&good, "message.before_send");
 
