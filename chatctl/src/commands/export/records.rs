@@ -14,6 +14,8 @@ use crate::{failure::Failure, output};
 /// The counts of direct messages in the histories of their senders and of their recipients.
 pub(super) const SENT: &str = "sent";
 pub(super) const RECEIVED: &str = "received";
+/// The earliest time of an import. Without a read mark, it would count every message as read.
+const NOTHING_READ_MS: u64 = 315_619_200_000;
 /// The most names that are remembered.
 const MAX_NAMES: usize = 1_000_000;
 
@@ -92,21 +94,24 @@ impl<'a> Exporter<'a> {
         let list = format!("/users/{}/conversations", encode(&text(&user["name"])));
         for it in self.api.all(&list).await? {
             let (id, peer) = (text(&it["id"]), it["name"].as_str().unwrap_or_default());
+            let seen = it["seen_ms"].as_u64().unwrap_or(NOTHING_READ_MS) * 1000 + 999;
             if it["kind"] == "direct" && !peer.is_empty() {
                 self.history(&format!("{list}/{id}"), History::Direct { user, peer })
                     .await?;
-                if !it["seen_ms"].is_null() {
-                    self.file.write(json!({"type": "read", "user": user["name"], "with": peer, "time": it["seen_ms"]}))?;
-                }
+                self.file.write(
+                    json!({"type": "read", "user": user["name"], "with": peer, "time": seen}),
+                )?;
             } else if it["kind"] == "direct" {
                 self.file.count("conversations with erased users", 1);
-            } else if it["encrypted"] != true && !it["seen_ms"].is_null() {
+            } else if it["encrypted"] != true {
                 if !self.groups.contains_key(&id) {
                     let group = self.get(&format!("/groups/{id}")).await?;
                     self.groups.insert(id.clone(), group_id(&group).into());
                 }
                 if let Some(group) = self.groups.get(&id).filter(|it| !it.is_empty()) {
-                    self.file.write(json!({"type": "read", "user": user["name"], "group": group, "time": it["seen_ms"]}))?;
+                    self.file.write(
+                        json!({"type": "read", "user": user["name"], "group": group, "time": seen}),
+                    )?;
                 }
             }
         }

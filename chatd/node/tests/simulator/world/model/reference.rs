@@ -301,6 +301,8 @@ pub(super) struct Model {
     pub(super) secrets: BTreeMap<Marker, Secret>,
     /// The ids that each text mentions.
     pub(super) mentions: BTreeMap<Marker, Vec<u64>>,
+    /// Each account with an id that it blocked when a text was written.
+    pub(super) blocks_at_text: BTreeMap<Marker, BTreeSet<(Who, u64)>>,
     /// The last step before the upgrade was known to be finalized.
     pub(super) last_old_step: usize,
     pub(super) accounts: Vec<Account>,

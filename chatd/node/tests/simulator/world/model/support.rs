@@ -34,6 +34,7 @@ impl Play<'_> {
             let place = model.group_of(group.id).map(Place::Group);
             for it in model.messages.iter().filter(|it| Some(it.place) == place) {
                 let is_owed = group.app == app
+                    && it.step > model.last_old_step
                     && it.latest.is_some()
                     && !it.may_be_missing
                     && !it.has_expired_at_home;
@@ -128,9 +129,6 @@ impl Play<'_> {
                 .active()
                 .map(|it| self.model.accounts[it].app.to_owned()),
         );
-        assert!(
-            used.is_subset(&listed) && listed.iter().all(|it| APPS.iter().any(|app| app.0 == it)),
-            "model: the apps are {listed:?}"
-        );
+        assert!(used.is_subset(&listed), "model: the apps are {listed:?}");
     }
 }

@@ -68,17 +68,23 @@ impl Model {
     /// The count of a conversation in the list agrees with the current texts above its read mark.
     pub(super) fn check_mentions(&self, who: Who, entry: &frame::Conversation) {
         let id = self.accounts[who].id;
+        let text = |it: &Message| Some(it.copies.get(&who).or(it.earlier_edits.get(&who))?.text);
         let counts = |it: &&Message| {
-            let mentions = it
-                .copies
-                .get(&who)
-                .or(it.earlier_edits.get(&who))
-                .and_then(|it| self.mentions.get(&it.text));
+            let mentions = text(it).and_then(|it| self.mentions.get(&it));
             it.author != who
+                && (entry.channel || !self.blocks(who, it.author))
                 && it.id > entry.seen_up_to
                 && mentions.is_some_and(|it| it.contains(&id))
         };
-        let is_new = |it: &Message| it.step > self.last_old_step && it.imported.is_none();
+        // A channel's home learns of a block from the author's session, which the backend's messages do not have.
+        let was_blocked = |it: &Message| {
+            let blocks = text(it).and_then(|it| self.blocks_at_text.get(&it));
+            entry.channel
+                && blocks.is_some_and(|all| all.contains(&(who, self.accounts[it.author].id)))
+        };
+        let is_new = |it: &Message| {
+            it.step > self.last_old_step && it.imported.is_none() && !was_blocked(it)
+        };
         let owed = bounds(
             self.received(who, entry.conversation).filter(counts),
             is_new,

@@ -32,6 +32,9 @@ impl Play<'_> {
         let ids = self.model.accounts.iter().map(|it| it.id);
         let ids: Vec<_> = ids.filter(|_| self.chance.permille(permille)).collect();
         self.model.mentions.insert(text, ids.clone());
+        let accounts = self.model.accounts.iter().enumerate();
+        let blocks = accounts.flat_map(|(who, it)| it.blocks.keys().map(move |id| (who, *id)));
+        self.model.blocks_at_text.insert(text, blocks.collect());
         ids
     }
 
