@@ -251,7 +251,10 @@ impl Play<'_> {
         self.owed_pushes.retain(|push| {
             let (who, token, id) = *push;
             let facts = [Fact::Marker(token), Fact::Notification(id)];
+            let root = model.message_of(id).and_then(|it| it.root);
+            let mark = root.and_then(|it| model.messages[it].thread_marks.get(&who));
             !pushes.contains(push)
+                && mark.is_none_or(|it| *it < id)
                 && facts.iter().all(|it| model.allows(Reader::User(who), it))
                 && !model.owed(who, |it| it.id == id).is_empty()
         });
