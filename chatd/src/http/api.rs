@@ -143,13 +143,16 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
     let document = Arc::new(std::sync::LazyLock::new(move || {
         openapi::complete(&document)
     }));
-    router
+    let console = console::routes(Arc::clone(&api.console));
+    let audited = router
         .layer(middleware::from_fn_with_state(
             Arc::clone(&api),
             memory::reserve,
         ))
-        .layer(middleware::from_fn(audit::record))
-        .merge(console::routes(Arc::clone(&api.console)))
+        .layer(middleware::from_fn(audit::record));
+    // The fallback of the merged router wins, so a request for an unknown path is audited.
+    console
+        .merge(audited)
         .route("/healthz", get(async || "ok\n"))
         .route(
             "/server/v1/openapi.json",

@@ -32,7 +32,7 @@ pub const EMOJI_BYTES: usize = 64;
 /// Different emoji in the reactions to one message. All of them must fit into one row.
 pub const REACTIONS: usize = 50;
 /// The reactions of one user to one message of a group.
-pub const OWN_REACTIONS: usize = 20;
+pub const OWN_REACTIONS: usize = 25;
 /// The bytes of a signal's data.
 pub const SIGNAL_BYTES: usize = 4096;
 /// Users whom one user has blocked.

@@ -1,5 +1,6 @@
 //! Checks a client's request against the limits on rate and requests in flight, and charges or refuses it.
 
+use super::state::Authenticated;
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
@@ -12,7 +13,6 @@ use super::order::MAX_OWED;
 use super::state::Session;
 use super::work::Work;
 use crate::base::time::Now;
-use crate::rpc::session::Identity;
 
 impl Session {
     pub(crate) fn check_req(&self, req: u32) -> Result<(), Refusal> {
@@ -48,7 +48,8 @@ impl Session {
     /// Checks the rate limits.
     pub(crate) fn passes(&mut self, now: Now) -> Result<(), Refusal> {
         self.rate_limiter.passes(&self.settings.limits, now)?;
-        let of_app = |identity: &Identity| self.settings.apps.passes(&identity.app, now.mono_ms);
+        let of_app =
+            |identity: &Authenticated| self.settings.apps.passes(&identity.app, now.mono_ms);
         self.identity.as_deref().map_or(Ok(()), of_app)
     }
 
@@ -69,15 +70,15 @@ impl Session {
     pub(super) fn settle_units(&mut self, now: Now, charged: u32, cost: u32) {
         self.rate_limiter
             .settle(&self.settings.limits, now, charged, cost);
-        if let (Some(identity), Some(usage)) = (&self.identity, &self.usage) {
-            usage.settle(charged, cost);
+        if let Some(identity) = &self.identity {
+            identity.usage.settle(charged, cost);
             let apps = &self.settings.apps;
             apps.settle(&identity.app, now.mono_ms, charged, cost);
         }
     }
 
     pub(crate) fn refuse(&self, req: u32, refusal: Refusal, out: &mut Vec<Output>) {
-        self.usage.iter().for_each(|it| it.count_refusal());
+        self.identity.iter().for_each(|it| it.usage.count_refusal());
         self.write_frame(&refusal.to_frame(req), false, out);
     }
 
@@ -88,7 +89,7 @@ impl Session {
         refusal: &Refusal,
         out: &mut Vec<Output>,
     ) {
-        self.usage.iter().for_each(|it| it.count_refusal());
+        self.identity.iter().for_each(|it| it.usage.count_refusal());
         let mut frame = refusal.to_frame(req);
         if let (Some(Body::Error(error)), Some(id)) = (&mut frame.body, id) {
             error.client_msg_id = Bytes::copy_from_slice(&id.0);

@@ -225,7 +225,7 @@ impl Session {
             _ => return,
         };
         if !sent.duplicate {
-            self.usage.iter().for_each(|it| it.count_message());
+            self.identity.iter().for_each(|it| it.usage.count_message());
         }
         self.rate_limiter.made_inboxes(inboxes);
         self.settle(now, pending, cost);

@@ -130,7 +130,7 @@ impl Session {
             apps.usage.with(&identity.app, |it| it.count_refusal());
             return self.end(refusal, out);
         }
-        self.usage = Some(apps.usage.hold(&identity.app));
+        let usage = apps.usage.hold(&identity.app);
         self.device = device;
         let limit = self.settings.limits.event_credits;
         let event_credits = hello.event_credits.unwrap_or(limit).min(MAX_CREDITS);
@@ -145,7 +145,7 @@ impl Session {
             generation: self.resume_generation(identity.user, resume),
         });
         self.window.grant(event_credits);
-        self.identity = Some(Box::new(identity));
+        self.identity = Some(Box::new(super::state::Authenticated { identity, usage }));
         self.state = State::Attaching {
             until_ms: now.mono_ms + self.settings.attach_timeout_ms,
             event_credits,
@@ -178,7 +178,7 @@ impl Session {
         }
         self.expires_at_ms = expiry(now, &new);
         self.expiry_told = false;
-        if let Some(identity) = &mut self.identity {
+        if let Some(identity) = self.identity.as_mut().map(|it| &mut it.identity) {
             identity.expires_ms = new.expires_ms;
             identity.issued_ms = new.issued_ms;
         }

@@ -238,7 +238,7 @@ impl Session {
 
     /// Builds the request that attaches the session at the leader of its user's shard.
     pub(super) fn attach_request(&mut self, now: Now) -> Option<ToShard> {
-        let identity = self.identity.as_deref()?.clone();
+        let identity = self.identity.as_ref()?.identity.clone();
         let shard = router::of_user(&self.map, identity.user);
         if let Some(resend) = &mut self.resend {
             resend.forget_attachment();

@@ -47,9 +47,7 @@ pub struct Session {
     pub(super) state: State,
     pub(crate) salts: Salts,
     /// The client's identity, once it is authenticated.
-    pub(crate) identity: Option<Box<Identity>>,
-    /// The counters of that identity's app.
-    pub(super) usage: Option<Arc<super::usage::Usage>>,
+    pub(crate) identity: Option<Box<Authenticated>>,
     pub(crate) device: DeviceId,
     /// When the token expires, on the monotonic clock.
     pub(super) expires_at_ms: u64,
@@ -66,6 +64,21 @@ pub struct Session {
     pub(super) retry: Option<Box<RetryState>>,
     pub(crate) work: Option<Box<Work>>,
     pub(super) resend: Option<Box<Resend>>,
+}
+
+/// A client's identity, with the counters of its app.
+#[derive(Debug)]
+pub(crate) struct Authenticated {
+    pub(crate) identity: Identity,
+    pub(super) usage: Arc<super::usage::Usage>,
+}
+
+impl std::ops::Deref for Authenticated {
+    type Target = Identity;
+
+    fn deref(&self) -> &Identity {
+        &self.identity
+    }
 }
 
 #[derive(Debug)]
@@ -132,7 +145,6 @@ impl Session {
                 drawn: 0,
             },
             identity: None,
-            usage: None,
             device: DeviceId(0),
             expires_at_ms: u64::MAX,
             expiry_told: false,

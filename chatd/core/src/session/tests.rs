@@ -514,7 +514,13 @@ fn an_idle_session_is_small_and_frees_what_requests_needed() {
 fn a_command_has_the_digest_of_its_frame_however_long_the_content_is() {
     let mut node = Node::new(1, 1);
     let session = node.attach("ann", 1, None);
-    let ann = node.clients[&session].session.identity.clone().unwrap();
+    let ann = node.clients[&session]
+        .session
+        .identity
+        .as_ref()
+        .unwrap()
+        .identity
+        .clone();
     for bytes in (1..140).chain(16_370..16_390) {
         let mut frame = Node::send_of(node.id(), bob(), &"x".repeat(bytes));
         (frame.reply_to, frame.mentions, frame.silent) = (7, vec![1, 2], true);

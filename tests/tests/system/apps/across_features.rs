@@ -227,14 +227,14 @@ fn one_user_neither_advertises_in_reactions_nor_uses_them_up() {
         mal.react(&channel, &news, "cheap_tickets")["error"]["code"],
         301
     );
-    let emoji = ('🍅'..).take(17).map(String::from);
+    let emoji = ('🍅'..).take(22).map(String::from);
     for emoji in emoji.chain(["like", ":+1:", ":wave::skin-tone-2:", "like"].map(String::from)) {
         assert!(
             mal.react(&channel, &news, &emoji)["sent"].is_object(),
             "{emoji}"
         );
     }
-    assert!(text(&mal.react(&channel, &news, "🎉")["error"]["message"]).contains("at most 20"));
+    assert!(text(&mal.react(&channel, &news, "🎉")["error"]["message"]).contains("at most 25"));
     assert!(bob.react(&channel, &news, "🎉")["sent"].is_object());
 }
 

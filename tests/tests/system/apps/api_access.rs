@@ -16,6 +16,12 @@ fn operations(url: &str) -> Vec<(&'static str, &'static str, &'static str, Value
     let hello = message("alice", "bob", "hello");
     vec![
         ("messages:read", "GET", "/groups/{group}/messages", none()),
+        (
+            "messages:read",
+            "GET",
+            "/groups/{group}/messages/{message}/reactions",
+            none(),
+        ),
         ("messages:read", "GET", "/reports/{report}/context", none()),
         (
             "messages:read",

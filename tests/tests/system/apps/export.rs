@@ -93,6 +93,11 @@ fn an_export_imports_into_another_cluster_with_equal_histories() {
             "mark",
             &json!({"conversation": conversation, "seenUpTo": root}),
         );
+        until("the mark is stored", || {
+            let all = api.all("/users/bob/conversations");
+            all.iter()
+                .any(|it| it["id"] == *conversation && it["unread"] == 214)
+        });
         let own = if to["group"].is_null() {
             "user:bob"
         } else {

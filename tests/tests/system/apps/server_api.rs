@@ -109,10 +109,13 @@ fn repeated_sends_take_effect_once_and_oversized_requests_change_nothing() {
         api.call_with("POST", "/messages", &key, &say("other")).0,
         409
     );
-    let random = "Idempotency-Key: 3f2b8c1e-5d4a-4b6f-9a7c-1e2d3c4b5a69\r\n";
+    let malformed = "Idempotency-Key: order-17\r\n";
     assert!(
-        text(&api.call_with("POST", "/messages", random, &say("v4")).1["error"]["message"])
-            .contains("version 7")
+        text(
+            &api.call_with("POST", "/messages", malformed, &say("order"))
+                .1["error"]["message"]
+        )
+        .contains("UUID")
     );
 
     let (key, batch) = (
