@@ -15,6 +15,7 @@ pub(crate) mod phones;
 pub(crate) mod preview;
 pub(crate) mod search;
 pub(crate) mod split;
+pub(crate) mod tenants;
 
 use anyhow::Result;
 
@@ -27,4 +28,3 @@ use crate::{link::Target, node::Node};
 pub(crate) fn target(node: &Node) -> Result<Target> {
     Target::new(node.address(), &node.certificate())
 }
-pub(crate) mod tenants;

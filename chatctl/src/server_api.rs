@@ -55,6 +55,10 @@ impl Options {
         &self.app
     }
 
+    pub(crate) fn address(&self) -> &str {
+        &self.api
+    }
+
     /// The id of a user of the app.
     pub(crate) fn user(&self, name: &str) -> UserId {
         UserId::of(&self.app, name)

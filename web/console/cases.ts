@@ -48,6 +48,12 @@ export async function fill(api: Api, from: Cases): Promise<Cases> {
   return { open: [...cases.values()], cursor };
 }
 
+/** Fails if another moderator has resolved the reports, or if the author has edited the message since it was read. */
+export async function checkUnchanged(api: Api, { reports: [first] }: Case): Promise<void> {
+  const { edited_ms = 0 } = await api<Report>("GET", path`reports/${first.id}`);
+  if (edited_ms > (first.edited_ms ?? 0)) throw new Error("The message was edited meanwhile. Refresh the reports.");
+}
+
 export function resolve(api: Api, { reports: [first] }: Case): Promise<void> {
   return api("DELETE", path`reports/${first.id}/all`);
 }
@@ -63,7 +69,8 @@ export async function deleteMessage(api: Api, { reports }: Case): Promise<void> 
   if (!side) throw new Error("The message cannot be deleted, because its author and its reporters are erased.");
   await api("DELETE", path`users/${side.name}/conversations/${side.conversation}/messages/${message}`).catch(
     (error: unknown) => {
-      if (!hasCode(error, "MESSAGE_DELETED")) throw error;
+      // A report outlives its message and its group.
+      if (!hasCode(error, "MESSAGE_DELETED") && !(in_group && hasCode(error, "NOT_FOUND"))) throw error;
     },
   );
 }

@@ -4,7 +4,7 @@ import { useState, type ReactElement, type ReactNode } from "react";
 import { hasCode, path, withCursor } from "./api.js";
 import { Explanation } from "./delivery.js";
 import { Line } from "./message.js";
-import { Loaded, useLoad, useSession } from "./session.js";
+import { Loaded, Problem, useLoad, useSession } from "./session.js";
 import type { ChatEvent, Conversation, Page, User } from "./types.js";
 
 const PAGE_ITEMS = 20;
@@ -20,10 +20,11 @@ function Pages<Item>(props: { list: string; noun: string; children: (item: Item)
       </p>
     );
   return (
-    <Loaded from={page}>
+    <Loaded from={page.error && cursors.length > 0 ? { value: { items: [], next_cursor: null } } : page}>
       {({ items, next_cursor: next }) => (
         <div className="stack">
-          {items.length === 0 && !next && <p className="muted">There are no {props.noun}.</p>}
+          <Problem text={page.error?.message} />
+          {items.length === 0 && !next && !page.error && <p className="muted">There are no {props.noun}.</p>}
           <ul className="transcript">{items.map(props.children)}</ul>
           <div className="buttons">
             {cursors.length > 0 && (

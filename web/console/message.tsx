@@ -53,7 +53,7 @@ function Attachment({ file, isReported }: { file: Media; isReported: boolean }):
       <p className="inline">
         <Icon name="file" />
         <span>
-          <bdi>{name}</bdi> <span className="muted">{fileSize(t, file.size_bytes)}</span>
+          <bdi>{name}</bdi> {file.size_bytes > 0 && <span className="muted">{fileSize(t, file.size_bytes)}</span>}
         </span>
         {address && !source && (
           <button
@@ -88,6 +88,15 @@ function Attachment({ file, isReported }: { file: Media; isReported: boolean }):
   );
 }
 
+/** Receivers see the thumbnail, and its sender can choose one that shows something else than the file. */
+function withThumbnail(file: Media): Media[] {
+  const { thumbnail_url: url, name = "File" } = file;
+  // A browser recognizes the format of a picture by its bytes.
+  return url
+    ? [file, { url, name: `Thumbnail of ${name}`, mime_type: "image/png", size_bytes: 0, caption: "" }]
+    : [file];
+}
+
 export function Body({ content, isReported = false }: { content: Content; isReported?: boolean }): ReactElement {
   const { text, system, media, more_files = [], custom, fields } = content;
   const data = custom ?? fields;
@@ -99,9 +108,9 @@ export function Body({ content, isReported = false }: { content: Content; isRepo
         </p>
       )}
       {media &&
-        [media, ...more_files].map((it, at) => (
-          <Attachment key={`${at} ${it.url}`} file={it} isReported={isReported} />
-        ))}
+        [media, ...more_files]
+          .flatMap(withThumbnail)
+          .map((it, at) => <Attachment key={`${at} ${it.url}`} file={it} isReported={isReported} />)}
       {data && <p className="muted">App data: {JSON.stringify(data)}</p>}
     </>
   );

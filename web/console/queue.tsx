@@ -3,7 +3,7 @@
 import { useEffect, useRef, useState, type ReactElement } from "react";
 import { Dialog } from "../sdk/ui/dialogs/dialog.js";
 import { CaseCard, type Action } from "./case-card.js";
-import { deleteMessage, fill, resolve, SHOWN_CASES, type Case, type Cases } from "./cases.js";
+import { checkUnchanged, deleteMessage, fill, resolve, SHOWN_CASES, type Case, type Cases } from "./cases.js";
 import { count } from "./message.js";
 import { SanctionDialog } from "./sanction.js";
 import { Problem, useSession, useWork } from "./session.js";
@@ -19,6 +19,7 @@ function ResolveDialog(props: {
   const work = useWork();
   const reports = count(about.total, "report");
   const apply = async (): Promise<void> => {
+    await checkUnchanged(api, about);
     // If the deletion fails, the reports keep the message in the queue.
     if (deletes) await deleteMessage(api, about);
     await resolve(api, about);

@@ -4,10 +4,10 @@ import { useState, type ReactElement } from "react";
 import { Dialog } from "../sdk/ui/dialogs/dialog.js";
 import { isolate } from "../sdk/ui/texts.js";
 import { path, type Api } from "./api.js";
-import { deleteMessage, resolve, type Case } from "./cases.js";
-import { count } from "./message.js";
-import { useSession, useWork } from "./session.js";
-import type { Sanction } from "./types.js";
+import { checkUnchanged, deleteMessage, resolve, type Case } from "./cases.js";
+import { count, moment } from "./message.js";
+import { useLoad, useSession, useWork } from "./session.js";
+import type { Page, Sanction } from "./types.js";
 
 const DURATION_SECONDS = {
   "1 hour": 3_600,
@@ -53,8 +53,11 @@ export function SanctionDialog({ kind, name, about, onDone, onClose }: Props): R
   const [progress, setProgress] = useState("");
   const group = about?.reports[0].in_group ? about.reports[0].conversation : "";
   const verb = kind === "ban" ? "Ban" : "Mute";
+  const current = useLoad(() => api<Page<Sanction>>("GET", path`users/${name}/sanctions`), [name]);
+  const replaced = isInGroup ? undefined : current.value?.items.find((it) => it.kind === kind);
   const apply = async (deletesRecent: boolean): Promise<void> => {
     setProgress("");
+    if (about) await checkUnchanged(api, about);
     const member = isInGroup ? path`groups/${group}/members/${name}` : path`users/${name}`;
     // The sanction comes first, so that no new message follows the deletions.
     await api("PUT", `${member}/sanctions/${kind}`, { reason, duration_seconds: seconds || undefined });
@@ -107,6 +110,13 @@ export function SanctionDialog({ kind, name, about, onDone, onClose }: Props): R
           Delete the reported message
         </label>
       )}
+      {replaced && (
+        <p className="caution">
+          This replaces the current {kind}, which lasts until{" "}
+          {replaced.until_ms ? moment(replaced.until_ms) : "it is lifted"}.
+        </p>
+      )}
+      {isInGroup && <p className="muted">This replaces any earlier {kind} in this group.</p>}
       <p role="status">{progress}</p>
       <button className="button primary" disabled={work.isBusy} onClick={() => work.run(() => apply(false))}>
         {verb}
@@ -117,7 +127,8 @@ export function SanctionDialog({ kind, name, about, onDone, onClose }: Props): R
             {verb} and delete recent messages
           </button>
           <p className="muted">
-            That deletes what the user has sent in the last 24 hours, in all conversations. It cannot be undone.
+            That deletes what the user has sent in the last 24 hours, in all conversations, even if it is the reported
+            message. It cannot be undone.
           </p>
         </>
       )}

@@ -22,6 +22,7 @@ export interface Media {
   size_bytes: number;
   caption: string;
   name?: string;
+  thumbnail_url?: string;
 }
 
 export interface Content {
@@ -53,6 +54,7 @@ export interface Report {
   in_group: boolean;
   message: string;
   content?: Content;
+  edited_ms?: number;
   current_content?: Content;
   later_contents?: Content[];
   verified: boolean;

@@ -139,7 +139,7 @@ export function Users({ query, search }: { query: string; search: number }): Rea
   return (
     <div className="stack">
       <h1>Users</h1>
-      <Form className="inline" onSubmit={(field) => showUser(field("user"))}>
+      <Form className="inline" onSubmit={(field) => showUser(field("user") === query.trim() ? query : field("user"))}>
         <input
           key={search}
           name="user"

@@ -248,6 +248,70 @@ test(
   },
 );
 
+test("an action stops if the message was edited or another moderator has resolved it", options, async () => {
+  const [ida, jon] = await Promise.all([server.user("ida"), server.user("jon")]);
+  const { id } = await jon.send("ida", "harmless");
+  await reported(() => ida.report({ conversation: jon.id, id }));
+  const page = await open(moderator.key);
+  await card(page, "harmless").waitFor();
+  await jon.edit({ conversation: ida.id, id }, "abuse");
+  await until("the report has the edit", async () => (await list<{ edited_ms?: number }>("reports"))[0]?.edited_ms);
+  await act(page, "harmless", "Dismiss");
+  await page.locator("dialog").getByText("edited meanwhile").waitFor();
+  await page.keyboard.press("Escape");
+  await button(page, "Refresh").click();
+  await card(page, "abuse").waitFor();
+  for (const it of await list<{ id: string }>("reports")) await server.api("DELETE", `reports/${it.id}`);
+  await act(page, "abuse", "Ban");
+  await page.locator("dialog").getByText("it is resolved").waitFor();
+  assert.deepEqual(await list("users/jon/sanctions"), []);
+});
+
+test("a sanction has the chosen duration and reason, and deletes only what was chosen", options, async () => {
+  const [kim, lee] = await Promise.all([server.user("kim"), server.user("lee")]);
+  const channel = await kim.createGroup("news", ["lee"], { channel: true });
+  await lee.send(channel.id, "in a channel");
+  for (const text of ["first", "second"]) {
+    const { id } = await lee.send("kim", text);
+    await reported(() => kim.report({ conversation: lee.id, id }));
+  }
+  const page = await open(moderator.key);
+  await button(card(page, "first"), "Mute").click();
+  await page.getByLabel("Duration").selectOption("1 hour");
+  await page.getByLabel("Reason").fill("calm down");
+  await page.getByLabel("Delete the reported message").uncheck();
+  await button(page.locator("dialog"), "Mute").click();
+  await page.locator("dialog").waitFor({ state: "hidden" });
+  const [mute] = await list<{ reason: string; since_ms: number; until_ms: number }>("users/lee/sanctions");
+  assert.deepEqual([mute?.reason, mute && Math.round((mute.until_ms - mute.since_ms) / 60_000)], ["calm down", 60]);
+  // The channel and the inbox take a request each.
+  const request = page.waitForRequest(/message-deletions$/);
+  await act(page, "second", "Ban", "Ban and delete recent messages");
+  const { since_ms } = (await request).postDataJSON() as { since_ms: number };
+  assert.equal(Math.round((Date.now() - since_ms) / 3_600_000), 24);
+  await page.getByText("lee is banned in the app. Deleted 3 recent messages.").waitFor();
+});
+
+test("a report shows a thumbnail but no SVG, and is resolved after its group was deleted", options, async () => {
+  const [max, ned] = await Promise.all([server.user("max"), server.user("ned")]);
+  const { id } = await max.createGroup("raid", ["ned"]);
+  const thumbnail = await upload(max, new Blob([png()], { type: "image/png" }));
+  const file = await upload(max, new Blob(["<svg/>"], { type: "image/svg+xml" }), { name: "logo" });
+  const sent = await max.send(id, { ...file, thumbnailUrl: thumbnail.url });
+  await reported(() => ned.report(sent));
+  const page = await open(moderator.key);
+  await button(card(page, "logo"), "Load file").first().click();
+  await page.getByRole("link", { name: "Download" }).waitFor();
+  await button(card(page, "logo"), "Load file").click();
+  await eventually(
+    () => page.getByAltText("Thumbnail of logo").evaluate((it: HTMLImageElement) => it.naturalWidth),
+    600,
+  );
+  await server.api("DELETE", `groups/${id}`);
+  await act(page, "logo", "Ban");
+  await page.getByText("There are no open reports.").waitFor();
+});
+
 test("the queue shows 10,000 reports ten messages at a time, with complete counts", options, async () => {
   // With 125 reports for each message, most pages of 200 end within a message.
   const [names, lines] = [numbered(125, "fan"), numbered(80, "offer ")];

@@ -142,6 +142,18 @@ test("the streams and their texts are bounded, and each piece restarts the silen
   );
 });
 
+test("a finished stream makes room for a new one, and closing the client ends all", async () => {
+  const [client, peer] = [await server.user("hal"), await server.user("ivy")];
+  const messages = collect(client, "message");
+  await peer.send("hal", { type: "text", text: "done", fields: { stream: "finished" } });
+  await until("the message arrives", () => messages.length);
+  for (let id = 0; id < 256; id++)
+    client.streams.add({ conversation: 1n, user: 1n, type: "stream", data: { id: String(id), offset: 0, text: "x" } });
+  assert.equal(client.streams.in(1n).length, 256);
+  await client.close();
+  assert.deepEqual(client.streams.in(1n), []);
+});
+
 test("the example bot streams its answer, and then sends it once", async (t) => {
   // Node runs TypeScript by itself from version 22.18.
   const flags = "typescript" in process.features && process.features.typescript ? [] : ["--import", "tsx"];

@@ -25,17 +25,20 @@ pub(crate) struct Options {
 }
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
-    let app = options.api.app().to_owned();
+    let source = format!("{} at {}", options.api.app(), options.api.address());
     let api = Api::new(global, options.api, "");
     // A wrong address or key leaves no file behind.
     let sanctions = api.all("/sanctions").await?.len();
-    let mut exporter = Exporter::new(&api, File::open(&options.path, &app)?);
+    let mut exporter = Exporter::new(&api, File::open(&options.path, &source)?);
     export(&api, &mut exporter)
         .await
         .map_err(|it| it.hint("run the same command again to resume"))?;
     let mut counts = exporter.file.finish()?;
     let mut take = |key| counts.remove(key).unwrap_or(0);
     let written = ["users", "groups", "messages"].map(|it| (it, take(it)));
+    if written.iter().all(|it| it.1 == 0) {
+        output::remark("the app is empty: `chatctl app list` shows the names for --app");
+    }
     let only_sent = take(records::SENT).saturating_sub(take(records::RECEIVED));
     counts.extend([
         (

@@ -75,10 +75,13 @@ pub(super) async fn in_app(
     let body = terms.map(|it| json!({"reason": it.reason, "duration_seconds": it.duration}));
     let holds = body.is_some();
     // The sanction creates the user. A key that may not read users learns nothing.
-    let found = api
-        .call("GET", &format!("/users/{}", encode(name)), None)
-        .await;
-    if holds && found.is_err_and(|it| it.is_missing) {
+    let user = format!("/users/{}", encode(name));
+    if holds
+        && api
+            .call("GET", &user, None)
+            .await
+            .is_err_and(|it| it.is_missing)
+    {
         output::remark(&format!(
             "nobody has the name {} yet, and names are case-sensitive: the {} applies to whoever signs in with it",
             output::clean(name),

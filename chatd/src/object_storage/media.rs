@@ -75,6 +75,33 @@ pub(crate) struct Media {
     transfers: Arc<Semaphore>,
 }
 
+/// The row of the file with an address.
+pub(super) async fn file_at(
+    caller: &Caller,
+    address: Address,
+) -> Result<Option<MediaFile>, Refusal> {
+    let Address { user, id, secret } = address;
+    #[expect(clippy::cast_possible_truncation, reason = "these are its two halves")]
+    let (high, low) = ((secret >> 64) as u64, secret as u64);
+    let displaced = caller.check_feature(Feature::Backend).ok();
+    let displaced = displaced.map(|()| MediaQuery::Displaced {
+        user,
+        id,
+        high,
+        low,
+    });
+    for query in [MediaQuery::File { user, id }].into_iter().chain(displaced) {
+        let read = Call::Read(Query::Media(query));
+        let Reply::Media(mut rows) = caller.call_home(UserId(user).key(), read).await? else {
+            return Err(unexpected());
+        };
+        if let Some(file) = rows.files.pop_if(|it| it.address() == address) {
+            return Ok(Some(file));
+        }
+    }
+    Ok(None)
+}
+
 pub(crate) fn not_found() -> Refusal {
     let gone = "there is no such file: it was deleted, or its upload was not finished in time";
     Refusal::new(Code::NotFound, gone)
@@ -212,9 +239,8 @@ impl Media {
     }
 
     async fn file_in(&self, state: MediaState, address: Address) -> Result<MediaFile, Refusal> {
-        let mut files = self.rows(address.user, address.id).await?.files.into_iter();
-        let is_it = |file: &MediaFile| file.address() == address && file.state() == state;
-        files.find(is_it).ok_or_else(not_found)
+        let file = file_at(&self.caller, address).await?;
+        file.filter(|it| it.state() == state).ok_or_else(not_found)
     }
 
     fn shown(&self, file: &MediaFile) -> frame::MediaFile {

@@ -8,7 +8,6 @@ pub(crate) mod lease;
 mod location;
 mod renewal;
 
-use chatd_core::schema::command::queues::Endpoint;
 use std::{collections::BTreeSet, fs, sync::Arc};
 
 use anyhow::{Context as _, Result};
@@ -18,6 +17,7 @@ use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::backup::{BackupStep, Provenance, Role};
+use chatd_core::schema::command::queues::Endpoint;
 use chatd_core::schema::rows::keys;
 use prost::Message as _;
 use tokio::sync::SetOnce;
@@ -61,7 +61,8 @@ impl Standing {
     pub(crate) fn may_call(&self, endpoint: &Endpoint) -> bool {
         let source = &self.provenance;
         !(source.role().acts_as_copy()
-            && ((1..=source.url_revision).contains(&endpoint.url_revision)
+            && (endpoint.has_source_url
+                || (1..=source.url_revision).contains(&endpoint.url_revision)
                 || source.receivers.contains(&receiver_digest(&endpoint.url))))
     }
 }

@@ -1,7 +1,6 @@
 //! Loads the keys of the server API and of push notifications, and starts the API listener and the webhook
 //! dispatcher.
 
-use crate::workers::apps;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -24,6 +23,7 @@ use crate::settings::Settings;
 use crate::shards::caller::Caller;
 use crate::shards::caller::backends::Backends;
 use crate::telemetry::metrics::Metrics;
+use crate::workers::apps;
 use crate::workers::erasure::Eraser;
 use crate::workers::ranking::Trainer;
 use crate::workers::webhooks::client::Client;
@@ -184,12 +184,12 @@ impl Apps {
         let caller = Caller::new(Arc::clone(&admin.parts.sessions), shared.shards.clone());
         let policy = webhook_policy(settings);
         let push = Client::new(push_policy(settings), self.verifier.clone(), PUSH_TIMEOUT);
+        let requests = super::memory::webhook_requests(settings);
         let webhooks = Webhooks {
             client: Client::new(policy, self.verifier, WEBHOOK_TIMEOUT),
             concurrency: settings.webhooks.concurrency,
-            extra_requests: Arc::new(tokio::sync::Semaphore::new(
-                super::memory::webhook_requests(settings),
-            )),
+            extra_requests: Arc::new(tokio::sync::Semaphore::new(requests)),
+            policy_requests: tokio::sync::Semaphore::new(2 * requests.max(1)),
             metrics: Arc::clone(metrics),
         };
         let native = Native::new(self.providers, &settings.push, Arc::clone(metrics));

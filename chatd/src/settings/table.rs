@@ -1,10 +1,10 @@
 //! The table of all settings: name, type, default, unit, bound and what it is for.
 
-use super::push_credentials::PushCredentials;
 use std::{net::SocketAddr, path::PathBuf};
 
 use ipnet::IpNet;
 
+use super::push_credentials::PushCredentials;
 use super::signer::Signer;
 use super::value::{Bound, LogFormat, Loss, Raw, RestoreMode, Value};
 use super::{Given, Origin, Problem};

@@ -1,6 +1,5 @@
 //! The value types of settings: how each is parsed from text, and its bounds.
 
-use super::push_credentials::PushCredentials;
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
@@ -10,6 +9,7 @@ use std::{
 use chat_input::quantity;
 use ipnet::IpNet;
 
+use super::push_credentials::PushCredentials;
 use super::signer::Signer;
 
 /// A value as it was given.

@@ -6,7 +6,6 @@
 //! session is closed as SLOW_CONSUMER; its events remain in the inbox. Credits keep well-behaved
 //! clients below the bounds.
 
-use chat_proto::error::Refusal;
 use std::collections::BTreeMap;
 use std::{
     cmp::Reverse,
@@ -19,6 +18,7 @@ use std::{
 };
 
 use chat_node::peers::Peers;
+use chat_proto::error::Refusal;
 use chat_proto::ids::{NodeId, SessionId, ShardId, UserId};
 use chatd_core::rpc::session::ToSession;
 

@@ -40,8 +40,8 @@ metrics! {
         catalog: Catalog = Catalog::new();
         /// Why clients were refused, for the log and the admin API. It is not a Prometheus metric.
         pub(crate) refusals: Refusals = Refusals::default();
-        /// What is wrong with APNs and FCM, for the diagnosis.
         pub(crate) app_usage: app_usage::AppUsage = app_usage::AppUsage::default();
+        /// What is wrong with APNs and FCM, for the diagnosis.
         pub(crate) push_problems: Problems = Problems::default();
         /// Which push services refuse their devices, for the diagnosis.
         pub(crate) push_failures: PushFailures = PushFailures::default();

@@ -145,7 +145,8 @@ fn open(sealed: &[u8], secrets: &AttachmentKey) -> Result<Vec<u8>, Error> {
 
 impl Device {
     /// Encrypts and uploads a file, and returns the message to send. `about` has its name, type and caption,
-    /// which the server does not learn.
+    /// which the server does not learn. Retention counts the file's age from this upload, so upload it anew for
+    /// each message.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a file over [`ATTACHMENT_BYTES`], or [`Error::Media`].

@@ -1,9 +1,9 @@
 //! The settings and key files of notifications through APNs and FCM.
 
-use crate::crd::{Apns, Fcm, PushCredentials};
 use serde_json::{Value, json};
 
 use super::key_file::KeyFile;
+use crate::crd::{Apns, Fcm, PushCredentials};
 use crate::crd::{Push, SecretKey};
 
 const APNS_SANDBOX_URL: &str = "https://api.sandbox.push.apple.com";

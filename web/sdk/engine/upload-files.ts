@@ -12,6 +12,7 @@ import { deleteLocal, filesOf, getLocal, parseLocal, putLocal } from "../storage
 import { targetOf, type Queued } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 
+const THUMBNAIL_BYTES = 1 << 20;
 const PROGRESS_INTERVAL_MS = 200;
 /** An upload that makes no progress for this long is reported, and then tried again. */
 const PATIENCE_MS = 120_000;
@@ -48,6 +49,8 @@ export async function uploadFiles(
     if (source.secrets ?? isEncrypted) checkSize(size);
     const sizeBytes = size && size + (source.secrets ? TAG_BYTES : 0);
     const stored = await downloadFromAnyServer(server, { url: source.url, sizeBytes }, signal);
+    if (!type && !size && stored.size > THUMBNAIL_BYTES)
+      refuse(ErrorCode.CONTENT_TOO_LARGE, "the thumbnail is too large");
     const opened = source.secrets ? await openFile(stored, source.secrets, type) : stored.slice(0, stored.size, type);
     const plain = (await preparePicture(opened)).blob;
     await putLocal(storage, plain, url);

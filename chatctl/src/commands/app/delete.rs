@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use chat_admin::{ApiKeyRequest, AppLimits};
-use chat_client::admin::Admin;
+use chat_client::admin::{Admin, AdminError};
 use clap::Args;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
@@ -17,6 +17,7 @@ use crate::{
     output,
 };
 
+const SERVER: &str = "@server";
 const KEY_NAME: &str = "chatctl app delete";
 /// The time in which every node learns of a suspension.
 const SUSPENSION_SPREADS: Duration = Duration::from_secs(2);
@@ -34,7 +35,7 @@ const LISTS: [(&str, &str); 4] = [
 pub(crate) struct Options {
     /// The app.
     app: String,
-    /// Count what would be deleted, and change nothing.
+    /// Only count what would be deleted, with a temporary key that can only read.
     #[arg(long)]
     dry_run: bool,
     /// Confirm the deletion, which cannot be undone.
@@ -58,17 +59,24 @@ pub(super) async fn run(global: &Global, admin: &Admin, options: Options) -> Res
         api,
     } = options;
     if !dry_run && !yes {
-        return Err(Failure::usage("deleting an app cannot be undone")
-            .hint("see what it has with --dry-run, and add --yes to confirm it"));
+        return Err(Failure::usage(
+            "deleting an app cannot be undone, not even by importing its export",
+        )
+        .hint("see what it has with --dry-run, and add --yes to confirm it"));
     }
     if admin.apps().await?.apps.iter().all(|it| it.name != app) {
         return Err(Failure::new(FAILED, format!("there is no app {app:?}"))
             .hint("`chatctl app list` shows the apps"));
     }
+    let scopes = if dry_run {
+        "users:read,groups:read,messages:read,webhooks:read"
+    } else {
+        "all"
+    };
     let request = ApiKeyRequest {
         app: app.clone(),
         name: KEY_NAME.into(),
-        scopes: vec!["all".into()],
+        scopes: scopes.split(',').map(String::from).collect(),
     };
     let key = admin.create_api_key(&request).await?;
     let api = Api::new(
@@ -106,10 +114,12 @@ pub(super) async fn run(global: &Global, admin: &Admin, options: Options) -> Res
 }
 
 async fn revoke(admin: &Admin, id: &str) -> Result<(), Failure> {
-    admin
-        .revoke_api_key(u64::from_str_radix(id, 16).unwrap_or_default())
-        .await?;
-    Ok(())
+    let id = u64::from_str_radix(id, 16).unwrap_or_default();
+    match admin.revoke_api_key(id).await {
+        // A deletion that runs at the same time has revoked it.
+        Ok(_) | Err(AdminError::Refused { status: 404, .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn delete(
@@ -124,8 +134,10 @@ async fn delete(
     if !dry_run {
         let mut limits = AppLimits::default();
         (limits.app, limits.suspended) = (app.into(), Some(true));
+        limits.sends_per_second = Some(0);
         admin.set_app_limits(&limits).await?;
         tokio::time::sleep(SUSPENSION_SPREADS).await;
+        delete_server_messages(api).await?;
     }
     let mut counts = BTreeMap::new();
     for (list, field) in LISTS {
@@ -134,7 +146,7 @@ async fn delete(
         loop {
             let (before, mut cursor) = (*count, Some(String::new()));
             while let Some(mut page) = api.page(&format!("/{list}"), &mut cursor).await? {
-                page.retain(|it| list != "users" || it[field] != "@server");
+                page.retain(|it| list != "users" || it[field] != SERVER);
                 let removals = page
                     .iter()
                     .filter(|_| !dry_run)
@@ -151,6 +163,12 @@ async fn delete(
             }
         }
     }
+    if !dry_run {
+        let mut rights = api.call("GET", "/permissions", None).await?;
+        let all = rights.as_object_mut().into_iter().flatten();
+        all.for_each(|(_, it)| *it = true.into());
+        api.call("PATCH", "/permissions", Some(rights)).await?;
+    }
     let has_model = admin.ranking().await?.apps.iter().any(|it| it.app == app);
     counts.insert("ranking_models", has_model.into());
     let mut keys = admin.api_keys().await?.keys;
@@ -163,6 +181,22 @@ async fn delete(
         revoke(admin, &key.id).await?;
     }
     Ok(counts)
+}
+
+/// The backend's own name cannot be erased.
+async fn delete_server_messages(api: &Api) -> Result<(), Failure> {
+    let path = format!("/users/{}/message-deletions", encode(SERVER));
+    let mut cursor = Value::Null;
+    loop {
+        let request = json!({"since_ms": 0, "cursor": cursor});
+        cursor = match api.call("POST", &path, Some(request)).await {
+            Err(failure) if failure.is_missing => Value::Null,
+            answer => answer?["next_cursor"].take(),
+        };
+        if cursor.is_null() {
+            return Ok(());
+        }
+    }
 }
 
 async fn remove(api: &Api, list: &str, name: &Value) -> Result<(), Failure> {

@@ -15,7 +15,8 @@ use crate::{
 
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(super) struct Position {
-    app: String,
+    /// The app and the address of its server API.
+    source: String,
     /// The length of the file.
     bytes: u64,
     /// The number of the list, the cursor of its page, and the ids in that page which are exported.
@@ -43,7 +44,11 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> Failure {
 }
 
 impl File {
-    pub(super) fn open(path: &Path, app: &str) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, source: &str) -> Result<Self, Failure> {
+        if path == Path::new("-") {
+            return Err(Failure::usage("an export cannot go to the standard output")
+                .hint("name a new file"));
+        }
         if path.exists() {
             return Err(
                 Failure::usage(format!("{} exists", path.display())).hint("name a new file")
@@ -63,12 +68,22 @@ impl File {
         let saved = fs::read(beside(path, ".position"))
             .ok()
             .and_then(|it| serde_json::from_slice::<Position>(&it).ok());
-        let saved = saved.filter(|it| it.app == app && it.bytes <= length);
+        if let Some(other) = saved.as_ref().filter(|it| it.source != source) {
+            let taken = format!(
+                "{} is an unfinished export of {}",
+                partial.display(),
+                other.source
+            );
+            return Err(
+                Failure::usage(taken).hint("use the same --app and --api, or name a new file")
+            );
+        }
+        let saved = saved.filter(|it| it.bytes <= length);
         if let Some(Position { bytes, .. }) = &saved {
             output::remark(&format!("resuming after {}", output::bytes(*bytes)));
         }
         let saved = saved.unwrap_or_else(|| Position {
-            app: app.into(),
+            source: source.into(),
             ..Position::default()
         });
         let mut file = Self {
@@ -129,5 +144,22 @@ impl File {
         };
         finish().map_err(failed(&self.path))?;
         Ok(self.position.counts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_resumes_only_from_the_same_app_and_address() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = |source| File::open(&folder.path().join("shop.jsonl"), source).ok();
+        let mut first = open("shop at a").unwrap();
+        first.position.cursor = "next".into();
+        assert!(first.save().is_ok());
+        drop(first);
+        assert!(open("shop at b").is_none());
+        assert_eq!(open("shop at a").unwrap().position.cursor, "next");
     }
 }

@@ -95,15 +95,14 @@ impl<'a> Exporter<'a> {
         for it in self.api.all(&list).await? {
             let (id, peer) = (text(&it["id"]), it["name"].as_str().unwrap_or_default());
             let seen = it["seen_ms"].as_u64().unwrap_or(NOTHING_READ_MS) * 1000 + 999;
-            if it["kind"] == "direct" && !peer.is_empty() {
+            if it["kind"] == "direct" && self.name(&it["id"], "conversations with").await?.is_some()
+            {
                 self.history(&format!("{list}/{id}"), History::Direct { user, peer })
                     .await?;
                 self.file.write(
                     json!({"type": "read", "user": user["name"], "with": peer, "time": seen}),
                 )?;
-            } else if it["kind"] == "direct" {
-                self.file.count("conversations with erased users", 1);
-            } else if it["encrypted"] != true {
+            } else if it["kind"] != "direct" && it["encrypted"] != true {
                 if !self.groups.contains_key(&id) {
                     let group = self.get(&format!("/groups/{id}")).await?;
                     self.groups.insert(id.clone(), group_id(&group).into());
@@ -171,8 +170,6 @@ impl<'a> Exporter<'a> {
             .page(&format!("{path}/messages"), &mut cursor)
             .await?
         {
-            page.iter()
-                .for_each(|it| self.remember(&it["sender"]["id"], it["sender"]["name"].as_str()));
             for event in &page {
                 // The newest comes first, and the microseconds keep the order within a millisecond.
                 let ms = event["ts_ms"].as_u64().unwrap_or_default();
@@ -240,6 +237,9 @@ impl<'a> Exporter<'a> {
         };
         if !omitted.is_empty() {
             self.file.count(omitted, 1);
+            return Ok(None);
+        }
+        if self.name(&sender["id"], "messages of").await?.is_none() {
             return Ok(None);
         }
         let files = usize::from(!content["media"].is_null()) + array(&content["more_files"]).len();

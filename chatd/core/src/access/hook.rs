@@ -1,9 +1,9 @@
 //! Enforces at a shard what a session and its app's hook have decided about a request.
 
-use crate::schema::rows::policy::{Policy, load_policy};
 use chat_proto::error::{Code, Refusal};
 
 use crate::schema::command::veto::Veto;
+use crate::schema::rows::policy::{Policy, load_policy};
 use crate::schema::settings::subscription::{EventKind, Subscription};
 use crate::schema::view::{Stepped, View, refuse};
 

@@ -1,9 +1,6 @@
 //! Removes erased users, and texts that were deleted, replaced or have expired, from queued events. Reads
 //! and rewrites share it.
 
-use super::reactions::without_withdrawn;
-use super::visible::{Reader, Stored, visible};
-use crate::schema::rows::family;
 use bytes::Bytes;
 use chat_proto::frame;
 use chat_proto::{
@@ -16,11 +13,14 @@ use prost::Message as _;
 
 use super::masks::{Masks, redacted, without_edit, without_reaction};
 use super::reactions::are_deleted;
+use super::reactions::without_withdrawn;
+use super::visible::{Reader, Stored, visible};
 use crate::base::plant::is_planted;
 use crate::replication::store::{Key, ReadRows, Row, Unreadable};
 use crate::schema::command::queues::Outcome;
 use crate::schema::command::queues::{DEFERRAL_MS, LEASE_MS};
 use crate::schema::rows::erasure;
+use crate::schema::rows::family;
 use crate::schema::rows::group::{self, Group};
 use crate::schema::rows::keys::{self, Values};
 use crate::schema::rows::log::{Log, Target};

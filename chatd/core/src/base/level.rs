@@ -173,7 +173,8 @@ pub enum Feature {
     Vouching,
     /// Webhooks.
     Webhooks,
-    /// Files end with their messages, removed reactions lose their text, and a backend may use any UUID as its key.
+    /// Signals, the reads for support, apps as tenants, files that end with their messages, removed reactions without
+    /// their text, and any UUID as a backend's key.
     Backend,
 }
 

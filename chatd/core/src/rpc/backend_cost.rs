@@ -1,11 +1,11 @@
 //! The cost of the requests that the server API makes in the name of an app. A write costs what a client pays for it.
 
-use crate::rpc::service::{Call, Reply};
 use chat_proto::{frame::Body, ids::ConversationId, limits::Limits};
 
 use super::cost;
 use super::request::Request;
 use super::session::ToSession;
+use crate::rpc::service::{Call, Reply};
 
 /// The class of a backend's request, which decides what can delay it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -126,13 +126,24 @@ impl Call {
             Self::Policy(it) if it.limits.is_some() || it.webhooks.is_some() => Feature::Backend,
             Self::Signal { .. }
             | Self::WatchIdle
-            | Self::Peek(Query::EndpointPage { .. } | Query::Policies(_))
-            | Self::Read(
-                Query::Support(_)
-                | Query::EndpointPage { .. }
-                | Query::Policies(_)
-                | Query::Apps { .. },
-            ) => Feature::Backend,
+            | Self::Media(MediaChange {
+                step: Some(MediaStep::WithdrawUnused(_)),
+                ..
+            }) => Feature::Backend,
+            Self::Read(query) | Self::Peek(query)
+                if matches!(
+                    query,
+                    Query::Support(_)
+                        | Query::EndpointPage { .. }
+                        | Query::Policies(_)
+                        | Query::Apps { .. }
+                        | Query::Media(MediaQuery::UsedUntil(_) | MediaQuery::Displaced { .. })
+                        | Query::ExpiredBefore
+                        | Query::Erasure(erasure::Query::Reacted { .. })
+                ) =>
+            {
+                Feature::Backend
+            }
             Self::ClaimTokens(_)
             | Self::Read(Query::UnclaimedTokens)
             | Self::Peek(Query::UnclaimedTokens)
@@ -152,12 +163,6 @@ impl Call {
                 step: Some(MediaStep::Withdraw(())),
                 ..
             }) => Feature::OwnCopies,
-            Self::Media(MediaChange {
-                step: Some(MediaStep::WithdrawUnused(_)),
-                ..
-            })
-            | Self::Peek(Query::Media(MediaQuery::UsedUntil(_)) | Query::ExpiredBefore)
-            | Self::Read(Query::Erasure(erasure::Query::Reacted { .. })) => Feature::Backend,
             Self::Read(Query::Reactions { .. }) => Feature::PublicTexts,
             Self::Read(Query::Erasure(erasure::Query::Imported { .. })) => Feature::ImportedAuthors,
             _ => Feature::ServerApi,

@@ -1,6 +1,5 @@
 //! Checks a client's request against the limits on rate and requests in flight, and charges or refuses it.
 
-use super::state::Authenticated;
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
@@ -10,6 +9,7 @@ use chat_proto::{
 
 use super::interface::Output;
 use super::order::MAX_OWED;
+use super::state::Authenticated;
 use super::state::Session;
 use super::work::Work;
 use crate::base::time::Now;

@@ -3,8 +3,6 @@
 //!
 //! Known limit: an app whose clients all connect to one node gets only that node's share.
 
-use super::usage::Usages;
-use crate::schema::rows::policy::AppLimits;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::{
     collections::BTreeMap,
@@ -13,8 +11,10 @@ use std::{
 
 use chat_proto::error::{Code, Refusal};
 
+use super::usage::Usages;
 use crate::base::bucket::{Bucket, Rate};
 use crate::rpc::cost;
+use crate::schema::rows::policy::AppLimits;
 
 /// An app's burst, in seconds of its rate.
 const BURST_S: u64 = 2;

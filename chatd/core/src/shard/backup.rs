@@ -4,6 +4,8 @@
 //! `backup_ended`. A cut is *open* while its number is above `backup_ended`. Progress is accepted only
 //! while the job runs, so a backup whose shards are all complete was cut before any shard released it.
 
+use std::collections::BTreeSet;
+
 use chat_proto::{error::Code, ids::MAX_SHARD};
 use prost::Message;
 
@@ -23,6 +25,7 @@ use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::{self};
 use crate::schema::settings::Settings;
 use crate::schema::view::{Stepped, View, refuse};
+use crate::schema::{command::queues::Endpoint, rows::queue};
 
 /// The longest label or backup ID.
 pub const MAX_LABEL_BYTES: usize = 128;
@@ -68,6 +71,17 @@ pub(super) fn jobs_key() -> Key {
 
 fn provenance_key() -> Key {
     Key::new(keys::SHARD.0, family::SETTINGS, &[PROVENANCE])
+}
+
+/// Stores the URLs for which [`Provenance::receivers`] has no room.
+fn record_source_urls(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+    let rows = shard.range(&queue::all_credentials(family::ENDPOINT))?;
+    let endpoints: Vec<Endpoint> = queue::decode_rows(&rows)?;
+    let urls = endpoints.iter().filter(|it| it.is_in_policy());
+    for key in BTreeSet::from_iter(urls.map(|it| queue::source_url_key(&it.url))) {
+        changes.put(key, &true);
+    }
+    Ok(())
 }
 
 pub(super) fn verified_key() -> Key {
@@ -262,6 +276,7 @@ pub(crate) fn update(
             let mut new = new.clone();
             new.source_may_run |= old.source_may_run;
             changes.put(provenance_key(), &new);
+            record_source_urls(shard, changes)?;
         }
         (Some(BackupStep::Promote(_)), Role::Owner) if old.may_keep_files() => {
             changes.put(provenance_key(), &promoted(Role::Owner));

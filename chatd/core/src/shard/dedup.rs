@@ -7,7 +7,7 @@
 //! Invariants:
 //! - The command that first answers an id writes exactly one row for it, together with its other writes.
 //! - A repeated command appends no event and no outbox entry, and never replaces that row.
-//! - No row is written for an id below its home's low-water mark unless it has no time, or from the future.
+//! - No row is written for an id from the future, nor for a dated one below its home's low-water mark.
 
 use chat_proto::{
     error::Code,

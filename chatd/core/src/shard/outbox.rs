@@ -88,13 +88,13 @@ impl Outboxes {
         self
     }
 
-    /// Adds all entries of a command that has no others.
+    /// Adds entries after those that the command has added already.
     pub(crate) fn push_all(
         shard: &View<'_>,
         entries: Vec<(ShardId, Effect)>,
         changes: &mut Changes,
     ) -> Stepped<()> {
-        let mut outboxes = Self::read(shard, entries.iter().map(|it| it.0))?;
+        let mut outboxes = Self::read(shard, entries.iter().map(|it| it.0))?.after(changes)?;
         for (to, effect) in entries {
             outboxes.push(shard.context.shard, to, effect, None, changes)?;
         }

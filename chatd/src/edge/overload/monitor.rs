@@ -1,6 +1,5 @@
 //! Measures the overload signals of a running node, and applies the actions that the policy chooses.
 
-use crate::telemetry::metrics::Metrics;
 use std::{fs, io, sync::Arc, time::Duration};
 
 use chat_proto::error::{Code, Refusal};
@@ -15,6 +14,7 @@ use crate::edge::admission::Admission;
 use crate::shards::Shards;
 use crate::shards::caller::backends::{Backends, SHED_MS};
 use crate::shards::mailboxes::Sessions;
+use crate::telemetry::metrics::Metrics;
 
 /// A lower level is logged only after this many checks, because a signal near a threshold crosses it
 /// several times a second.

@@ -109,10 +109,7 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
                 format!("this key is valid only in the app {:?}", key.app),
             );
         }
-        let route = parts
-            .extensions
-            .get::<MatchedPath>()
-            .map_or("", MatchedPath::as_str);
+        let route = route(parts);
         let other = Some(chat_admin::MODERATION_SCOPE)
             .filter(|_| is_for_moderators(parts.method.as_str(), route));
         if !key
@@ -150,25 +147,25 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
     Ok(context)
 }
 
+fn route(parts: &Parts) -> &str {
+    let matched = parts.extensions.get::<MatchedPath>();
+    matched.map_or("", MatchedPath::as_str)
+}
+
 /// Whether a suspended app may use the route, so that it can be moderated, exported and deleted.
 fn only_reads_or_removes(parts: &Parts) -> bool {
-    let route = parts
-        .extensions
-        .get::<MatchedPath>()
-        .map_or("", MatchedPath::as_str);
+    let route = route(parts);
     matches!(parts.method.as_str(), "GET" | "HEAD" | "DELETE")
         || route.contains("/sanctions/")
-        || ["/erasures", "/message-deletions", "/discard"]
+        || route.ends_with("{app}/permissions")
+        || ["/erasures", "/message-deletions", "/discard", "/search"]
             .iter()
             .any(|it| route.ends_with(it))
 }
 
 /// Whether the route takes many items, which are paced.
 fn is_batch(parts: &Parts) -> bool {
-    let route = parts
-        .extensions
-        .get::<MatchedPath>()
-        .map_or("", MatchedPath::as_str);
+    let route = route(parts);
     route.ends_with("/batch") || route.ends_with("/users") || route.contains("/import/")
 }
 

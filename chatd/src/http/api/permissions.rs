@@ -1,7 +1,5 @@
 //! The routes for the permissions of an app and of its groups.
 
-use crate::workers::apps;
-
 use axum::{Extension, Json, body::Bytes};
 use chat_proto::frame::{self, Body};
 use chatd_core::base::level::Feature;
@@ -17,6 +15,7 @@ use super::groups::{self, Group};
 use super::input::{self, Context, id_bytes};
 use crate::telemetry::logging::audit::Detail;
 use crate::workers::app_json::permissions::GroupPermissions;
+use crate::workers::apps;
 use crate::workers::erasure::SERVER_NAME;
 
 /// What the users of an app may do. Everything is allowed by default, and the backend always may. A

@@ -1,8 +1,5 @@
 //! The routes that list the reactions to a message, and remove one.
 
-use super::access::MESSAGES_READ;
-use super::input::{Page, PageQuery};
-use crate::workers::app_json::Id;
 use axum::Json;
 use axum::http::StatusCode;
 use chat_proto::{
@@ -15,11 +12,14 @@ use chatd_core::rpc::page::HistoryFrom;
 use chatd_core::rpc::service::{Call, Query, Reply};
 use futures_util::future::try_join_all;
 
+use super::access::MESSAGES_READ;
 use super::access::{Access, MESSAGES_WRITE};
 use super::error::Error;
 use super::input::{Context, id_bytes};
+use super::input::{Page, PageQuery};
 use super::messages::commit_operation;
 use crate::shards::caller::unexpected;
+use crate::workers::app_json::Id;
 
 /// Removes a reaction from a message, whoever has added it. Repeat the request after a timeout.
 #[utoipa::path(delete, path = "/users/{user}/conversations/{conversation}/messages/{message}/reactions/{reaction}",

@@ -58,7 +58,8 @@ pub(super) async fn send_signal(
     } = input::json(&body)?;
     let is_piece = data["id"].as_str().is_some_and(|it| !it.is_empty())
         && data["offset"].is_u64()
-        && data["text"].is_string();
+        && data["text"].is_string()
+        && (data["thread"].is_null() || data["thread"].is_string());
     match &kind[..] {
         TYPING if !data.is_boolean() => {
             return Err(Error::invalid(
@@ -67,7 +68,7 @@ pub(super) async fn send_signal(
         }
         "stream" if !is_piece => {
             return Err(Error::invalid(
-                "the `data` of `stream` needs the strings `id` and `text`, and `offset` in bytes of UTF-8",
+                "the `data` of `stream` needs the strings `id` and `text`, and `offset` in bytes of UTF-8; a `thread` is a string too",
             ));
         }
         _ if !(1..=CUSTOM_TYPE_BYTES).contains(&kind.len()) => {

@@ -1,7 +1,5 @@
 //! The routes for webhook endpoints and their dead letters.
 
-use crate::workers::webhooks::subscriptions;
-use chatd_core::schema::settings::subscription::Subscription;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering},
@@ -20,6 +18,7 @@ use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::queues::{Endpoint, Replay, WebhookChange};
 use chatd_core::schema::rows::queue::{MAX_BATCH, PUSH_QUEUE};
 use chatd_core::schema::settings::subscription::EventKind;
+use chatd_core::schema::settings::subscription::Subscription;
 use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -30,6 +29,7 @@ use super::input::{self, Context, Page, PageQuery};
 use crate::shards::caller::{Caller, unexpected};
 use crate::workers::webhooks::payload::{self, EventType};
 use crate::workers::webhooks::signature;
+use crate::workers::webhooks::subscriptions;
 
 const DEFAULT_RETRY_SECONDS: u32 = 86_400;
 const DEFAULT_TIMEOUT_MS: u32 = 1_000;
@@ -246,6 +246,7 @@ pub(super) async fn put_webhook(
             timeout_ms,
             fails_closed: update.fail_closed,
             url_revision: 0,
+            has_source_url: false,
         },
         delete: false,
         keep_secret: update.secret.is_none(),

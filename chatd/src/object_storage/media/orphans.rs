@@ -54,8 +54,7 @@ impl Media {
     }
 
     async fn is_listed(&self, address: Address) -> Result<bool, Refusal> {
-        let rows = self.rows(address.user, address.id).await?.files;
-        Ok(rows.iter().any(|it| it.address() == address))
+        Ok(super::file_at(&self.caller, address).await?.is_some())
     }
 
     /// Removes a file of an erased user. The erasure itself removes one that has a row.

@@ -3,7 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::base::clock;
 use chat_proto::{
     error::{Code, Refusal},
     frame,
@@ -19,7 +18,8 @@ use chatd_core::schema::command::media::{MediaFile, MediaState, MediaStep};
 use chatd_core::schema::{command::media::ENDED_MS, settings::RETENTION_PAUSED};
 use futures_util::future::try_join_all;
 
-use super::{Media, not_found};
+use super::{Media, file_at, not_found};
+use crate::base::clock;
 use crate::shards::caller::unexpected;
 
 /// The longest pause between two searches for files that are due.
@@ -36,6 +36,17 @@ enum SharedWith {
     Source,
     /// A related cluster shares the store. The bytes are removed once that cluster is known to be gone.
     Relative,
+}
+
+/// The time up to which messages have expired, from the retention floor of each shard. A message's copies are in several.
+fn cutoff_ms(floors: &[u64], age_ms: u64, now_ms: u64) -> u64 {
+    // A quiet shard has nothing to expire. The age counts only as far as some shard has followed it, so that a
+    // wrong clock on this node does not delete every file.
+    let followed = floors.iter().max().filter(|it| age_ms != 0 && **it != 0);
+    let followed_ms = followed.map_or(0, |it| it + FLOOR_LAG_MS);
+    let by_age = now_ms.saturating_sub(age_ms).min(followed_ms);
+    let everywhere = floors.iter().copied().min().unwrap_or(0);
+    by_age.max(everywhere).max(ENDED_MS)
 }
 
 impl Media {
@@ -77,23 +88,24 @@ impl Media {
 
     /// Deletes the file with this address, and not a later one that has the same id.
     pub(crate) async fn remove_by_address(&self, address: Address) -> Result<(), Refusal> {
-        let mut files = self.rows(address.user, address.id).await?.files.into_iter();
-        let file = files
-            .find(|it| it.address() == address)
+        let file = file_at(&self.caller, address)
+            .await?
             .ok_or_else(not_found)?;
         self.remove(&file, MediaStep::Delete(())).await.map(drop)
     }
 
-    /// The time up to which the files of messages are no longer needed. A message's copies are in several shards.
-    async fn expired_until_ms(&self) -> Result<u64, Refusal> {
+    /// The time up to which the files of messages are no longer needed. While retention is paused, all are needed.
+    async fn expired_until_ms(&self) -> Result<Option<u64>, Refusal> {
         let (caller, mut floors) = (self.caller.pinned(), Vec::new());
         let Reply::Settings(settings) = caller.call(SYSTEM, Call::Read(Query::Settings)).await?
         else {
             return Err(unexpected());
         };
         let (age_ms, bytes) = (settings.retention_age_ms, settings.retention_bytes);
-        if age_ms | bytes == 0 || (age_ms | bytes) & RETENTION_PAUSED != 0 {
-            return Ok(ENDED_MS);
+        match age_ms | bytes {
+            0 => return Ok(Some(ENDED_MS)),
+            limits if limits & RETENTION_PAUSED != 0 => return Ok(None),
+            _ => {}
         }
         for shard in caller.map().shards() {
             let Reply::Count(ms) = caller.call(shard, Call::Peek(Query::ExpiredBefore)).await?
@@ -102,14 +114,7 @@ impl Media {
             };
             floors.push(ms.saturating_sub(1));
         }
-        // A quiet shard has nothing to expire. The age counts only as far as some shard has followed it, so that a
-        // wrong clock on this node does not delete every file.
-        let followed = floors.iter().max().filter(|it| age_ms != 0 && **it != 0);
-        let followed_ms = followed.map_or(0, |it| it + FLOOR_LAG_MS);
-        let by_age = clock::now().unix_ms.saturating_sub(age_ms).min(followed_ms);
-        Ok(by_age
-            .max(floors.into_iter().min().unwrap_or(0))
-            .max(ENDED_MS))
+        Ok(Some(cutoff_ms(&floors, age_ms, clock::now().unix_ms)))
     }
 
     /// Withdraws the files of a shard whose last use is not after this time.
@@ -139,7 +144,7 @@ impl Media {
             let led = |shard: &ShardId| shards.peers().leader_elsewhere(*shard).is_none();
             let mut until_ms = None;
             if self.expires_with_messages && self.caller.check_feature(Feature::Backend).is_ok() {
-                until_ms = Some(self.expired_until_ms().await.unwrap_or(ENDED_MS));
+                until_ms = self.expired_until_ms().await.unwrap_or_default();
             }
             for shard in shards.walk_order().filter(led).collect::<Vec<_>>() {
                 if let Some(until_ms) = until_ms
@@ -254,5 +259,18 @@ impl Media {
             try_join_all(files.into_iter().map(&step)).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_expire_behind_the_slowest_shard_or_by_an_age_that_a_shard_has_followed() {
+        assert_eq!(cutoff_ms(&[100, 900], 0, 10_000), 100);
+        assert_eq!(cutoff_ms(&[0, 900], 1_000, 10_000), 9_000);
+        assert_eq!(cutoff_ms(&[0, 0], 1_000, 10_000), ENDED_MS);
+        assert_eq!(cutoff_ms(&[0, 900], 1_000, u64::MAX), 900 + FLOOR_LAG_MS);
     }
 }

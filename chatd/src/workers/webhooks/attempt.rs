@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use chat_proto::ids::ShardId;
 use chatd_core::access::queued::Item;
 use chatd_core::schema::command::queues::{Endpoint, Outcome};
+use futures_util::future::OptionFuture;
+use tokio::sync::Semaphore;
 
 use super::client::Client;
 use super::window::{Load, USUAL_SIZE, Window};
@@ -60,21 +62,28 @@ pub(crate) struct Webhooks {
     pub client: Client,
     /// The setting `webhooks.concurrency`.
     pub concurrency: usize,
-    /// The requests that all endpoints together may have in flight beyond their first 32.
-    pub extra_requests: Arc<tokio::sync::Semaphore>,
+    /// The requests that all endpoints together may have in flight beyond their own.
+    pub extra_requests: Arc<Semaphore>,
+    /// All requests to the endpoints in policies, of which there can be more than the node has file descriptors.
+    pub policy_requests: Semaphore,
     pub metrics: Arc<Metrics>,
 }
 
 impl Webhooks {
     /// The target of an endpoint. It keeps the state of the `known` one.
     pub(super) fn target(&self, known: Option<&Arc<Target>>, endpoint: Endpoint) -> Arc<Target> {
+        let own = if endpoint.is_in_policy() {
+            1
+        } else {
+            USUAL_SIZE
+        };
         let (requests, warned_ms) = match known {
             Some(known) => (Arc::clone(&known.requests), Arc::clone(&known.warned_ms)),
             None => (
                 Window::new(
                     USUAL_SIZE,
                     self.concurrency,
-                    Some(Arc::clone(&self.extra_requests)),
+                    Some((own, Arc::clone(&self.extra_requests))),
                 ),
                 Arc::default(),
             ),
@@ -106,6 +115,10 @@ impl Webhooks {
             return (item.outcome(None), false);
         }
         let endpoint = &target.endpoint;
+        let turn = endpoint
+            .is_in_policy()
+            .then(|| self.policy_requests.acquire());
+        let _turn = OptionFuture::from(turn).await;
         let id = payload::id(endpoint.id, shard, item);
         let body = payload::body(&endpoint.app, item).to_string();
         let headers = signature::headers(&endpoint.secret, id, &body);

@@ -2,7 +2,6 @@
 //! commits the outcomes. An attempt that is slow gets a lease, so that it holds up no other event. One
 //! conversation gets at most half of the requests in flight that the others leave.
 
-use chatd_core::rpc::service::queues::Batch;
 use std::ops::ControlFlow;
 use std::{
     collections::HashMap,
@@ -12,6 +11,7 @@ use std::{
 
 use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::features::queues::lane::Lane;
+use chatd_core::rpc::service::queues::Batch;
 use chatd_core::rpc::service::{Call, Reply};
 use chatd_core::schema::command::queues::Outcome;
 use chatd_core::schema::rows::queue::{MAX_BATCH, PUSH_QUEUE};

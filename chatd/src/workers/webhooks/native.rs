@@ -5,8 +5,6 @@ mod alert;
 mod apns;
 mod fcm;
 
-use crate::settings::PushCredentials;
-use chatd_core::schema::command::queues::split_provider;
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -16,6 +14,7 @@ use chat_proto::frame::NativePush;
 use chat_proto::frame::push_subscribe::To;
 use chatd_core::access::queued::Item;
 use chatd_core::base::address::Policy;
+use chatd_core::schema::command::queues::split_provider;
 use chatd_core::schema::command::queues::token_issuer;
 use chatd_core::schema::rows::queue::PushTarget;
 use serde_json::Value;
@@ -23,6 +22,7 @@ use serde_json::Value;
 use super::client::Client;
 use super::pushed::Pushed;
 use crate::base::clock;
+use crate::settings::PushCredentials;
 use crate::settings::table::PushSettings;
 use crate::shards::caller::Caller;
 use crate::telemetry::metrics::Metrics;
@@ -197,10 +197,13 @@ impl Native {
         let Some(To::Native(native)) = &target.subscription.to else {
             return None;
         };
-        let is_served =
-            !item.app.is_empty() && (self.apps.is_empty() || self.apps.contains(&item.app));
+        let is_served = !item.app.is_empty()
+            && (self.apps.is_empty() || self.apps.contains(&item.app))
+            && self
+                .providers
+                .iter()
+                .all(|it| it.app != item.app || !it.set.is_empty());
         let (issuer, set) = (token_issuer(native), split_provider(native).1);
-        // The credentials of single apps come first.
         let fits = |it: &&Provider| {
             it.set == set
                 && it.service.name().eq_ignore_ascii_case(issuer)

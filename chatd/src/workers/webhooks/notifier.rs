@@ -178,9 +178,7 @@ impl Notifier {
         let throttle = &self.native_throttle;
         let user = item.event.recipient;
         let token = to.token.as_str();
-        let turn = throttle
-            .turn(user, device, provider.service.name().to_owned())
-            .await;
+        let turn = throttle.turn(user, device, provider.label.clone()).await;
         let notification = format!("{} {token}", item.event.msg_id);
         let paused_ms = |key| throttle.paused_ms(key, clock::mono_ms());
         let paused_ms = paused_ms(token).max(paused_ms(&notification));

@@ -62,7 +62,8 @@ pub(super) async fn run(dispatcher: Arc<Dispatcher>, shard: ShardId) {
         };
         started.into_iter().for_each(|queue| lanes.start(queue));
     }
-    lanes.tasks.detach_all();
+    // A successor must not start a second lane for a queue.
+    while lanes.tasks.join_next().await.is_some() {}
 }
 
 struct Lanes {

@@ -46,7 +46,7 @@ impl Load {
 pub(super) struct Window {
     permits: Arc<Semaphore>,
     max_size: usize,
-    /// A request also needs a permit from one of these: the window's own for the usual size, or those that all
+    /// A request also needs a permit from one of these: the window's own, or those that all
     /// windows of the node share.
     shares: Option<[Arc<Semaphore>; 2]>,
     state: Mutex<State>,
@@ -84,16 +84,17 @@ pub(super) struct Slot {
 }
 
 impl Window {
+    /// With `shared`, only so many requests need no permit of that semaphore.
     pub(super) fn new(
         first_size: usize,
         max_size: usize,
-        shared: Option<Arc<Semaphore>>,
+        shared: Option<(usize, Arc<Semaphore>)>,
     ) -> Arc<Self> {
         let size = first_size.min(max_size).max(1);
         Arc::new(Self {
             permits: Arc::new(Semaphore::new(size)),
             max_size,
-            shares: shared.map(|shared| [Arc::new(Semaphore::new(USUAL_SIZE)), shared]),
+            shares: shared.map(|(own, shared)| [Arc::new(Semaphore::new(own)), shared]),
             state: Mutex::new(State {
                 size,
                 ..State::default()
@@ -270,7 +271,7 @@ mod tests {
 
     #[test]
     fn the_windows_of_a_node_share_what_is_beyond_their_usual_size() {
-        let shared = Some(Arc::new(Semaphore::new(100)));
+        let shared = Some((USUAL_SIZE, Arc::new(Semaphore::new(100))));
         let windows = [(); 2].map(|()| Window::new(200, 200, shared.clone()));
         let mut slots = windows
             .each_ref()

@@ -16,6 +16,9 @@ fn view(api: &Api, user: &str) -> Vec<Value> {
     for it in api.all(&format!("/users/{user}/conversations")) {
         let path = format!("/users/{user}/conversations/{}", text(&it["id"]));
         let mut events = api.all(&format!("{path}/messages"));
+        if it["name"] == "gone" {
+            continue;
+        }
         events.retain(|it| it["change"].is_null() && it["deleted"].is_null());
         let at = |id: &Value| events.iter().position(|it| it["id"] == *id);
         let show = |it: &Value| {
@@ -120,6 +123,11 @@ fn an_export_imports_into_another_cluster_with_equal_histories() {
             .contains("withheld")
     });
     api.post("/messages", message("ann", "bob", "last"));
+    api.post("/messages", message("gone", "ann", "erased"));
+    api.post("/users/gone/erasures", json!({"messages": false}));
+    until("the user is erased", || {
+        api.call("GET", "/users/gone", &Value::Null).0 == 404
+    });
     let foreign = Api {
         app: "other".into(),
         ..api.clone()
@@ -133,18 +141,21 @@ fn an_export_imports_into_another_cluster_with_equal_histories() {
     let path = file.to_str().unwrap();
     let kept = "{\"type\":\"user\",\"name\":\"kept\"}\n";
     fs::write(format!("{path}.partial"), format!("{kept}{{\"type\":")).unwrap();
-    let position = json!({"app": "default", "bytes": kept.len(), "list": 0, "cursor": "", "done": [], "counts": {}});
+    let position = json!({"source": format!("default at {}", api.address), "bytes": kept.len(), "list": 0, "cursor": "", "done": [], "counts": {}});
     fs::write(format!("{path}.position"), position.to_string()).unwrap();
     let summary: Value =
         serde_json::from_str(&api.chatctl(&node, &["-o", "json", "export", path])).unwrap();
-    let left_out = json!({"direct messages that their recipient does not have": 1, "notices of group changes": 2});
+    let left_out = json!({"direct messages that their recipient does not have": 1, "notices of group changes": 2, "conversations with users without an account": 1});
     assert_eq!(
         summary,
         json!({"users": 3, "groups": 2, "messages": 648, "left_out": left_out})
     );
     let written = fs::read_to_string(&file).unwrap();
     assert!(
-        written.starts_with(kept) && !written.contains("withheld") && !written.contains("foreign")
+        written.starts_with(kept)
+            && ["withheld", "foreign", "gone"]
+                .iter()
+                .all(|it| !written.contains(it))
     );
 
     copy.chatctl(&target, &["import", path]);

@@ -372,7 +372,7 @@ fn an_app_uses_only_its_own_credentials_and_a_device_can_name_some() -> Result<(
     let (options, api) = options(
         folder.path(),
         &providers,
-        &["push.native_apps=default", &own],
+        &["push.native_apps=default,shop", &own],
     );
     let (node, backend) = (Node::start_with(options)?, Endpoint::start(200));
     subscribe(

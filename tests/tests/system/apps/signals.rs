@@ -1,10 +1,10 @@
 //! Tests the signals of a backend, and what a streamed message stores and causes.
 
-use chat_tests::{node::Node, scratch};
+use chat_tests::{scratch, wait::until};
 use serde_json::{Value, json};
 
 use super::{
-    backend::{Endpoint, admin, message, one_node, text},
+    backend::{Api, Endpoint, message, one_node, text},
     json_client::User,
 };
 
@@ -68,47 +68,49 @@ fn a_signal_reaches_only_the_members_who_want_it_and_have_no_block() {
     }
 }
 
-fn wal_bytes(node: &Node) -> f64 {
-    let metrics = admin(node, "GET", "/metrics", &Value::Null).1;
-    let line = text(&metrics)
-        .lines()
-        .find_map(|it| it.strip_prefix("chatd_log_written_bytes_total "));
-    line.unwrap().parse().unwrap()
+/// Streams a text to ann, and returns the message that finishes it.
+fn stream(api: &Api, id: &str, answer: &str) -> Value {
+    for offset in (0..answer.len()).step_by(20) {
+        let data = json!({"id": id, "offset": offset, "text": answer[offset..offset + 20]});
+        api.post(
+            "/signals",
+            json!({"from": "bot", "to": {"user": "ann"}, "type": "stream", "data": data}),
+        );
+    }
+    json!({"from": "bot", "to": {"user": "ann"}, "content": {"text": answer, "fields": {"stream": id}}})
+}
+
+/// The size of a new node's segments after one message. Unlike that of the WAL, it does not depend on timing.
+fn stored_bytes(new: impl Fn(&Api) -> Value) -> f64 {
+    let folder = scratch::folder().unwrap();
+    let (mut node, api) = one_node(folder.path(), &["cluster.shards=1"]);
+    let _ann = User::connect(&node, "ann", 1);
+    let id = api.post("/messages", new(&api))["id"].take();
+    until("the sent copy is stored", || {
+        api.get("/users/bot/conversations/user:ann/messages")["items"][0]["id"] == id
+    });
+    let entries = node.metric("chatd_log_batch_entries_sum").unwrap();
+    assert!(entries < 100.0, "the log has {entries} entries");
+    node.terminate().unwrap();
+    node.restart().unwrap();
+    let bytes = || node.metric("chatd_segment_bytes").unwrap();
+    until("the segments are counted", || bytes() > 4_000.0);
+    bytes()
 }
 
 #[test]
 fn an_answer_in_200_pieces_costs_the_storage_the_push_and_the_webhook_of_one_message() {
+    let piece = |at| format!("word{:016x}", chat_proto::ids::mix64(at));
+    let answer = String::from_iter((1..=200).map(piece));
+    let plain = stored_bytes(|_| message("bot", "ann", &answer));
+    let streamed = stored_bytes(|api| stream(api, "first", &answer));
+    assert!(streamed <= 1.2 * plain, "{streamed} against {plain}");
+    println!("{streamed} against {plain}");
+
     let folder = scratch::folder().unwrap();
-    let ((node, api), endpoint) = (
-        one_node(folder.path(), &["cluster.shards=1"]),
-        Endpoint::start(200),
-    );
+    let ((node, api), endpoint) = (one_node(folder.path(), &[]), Endpoint::start(200));
     let mut ann = User::connect(&node, "ann", 1);
-    let answer = "twenty bytes a piece".repeat(200);
-    let stream = |id: &str| {
-        for offset in (0..answer.len()).step_by(20) {
-            let data = json!({"id": id, "offset": offset, "text": answer[offset..offset + 20]});
-            api.post(
-                "/signals",
-                json!({"from": "bot", "to": {"user": "ann"}, "type": "stream", "data": data}),
-            );
-        }
-        json!({"from": "bot", "to": {"user": "ann"}, "content": {"text": answer, "fields": {"stream": id}}})
-    };
-    let measure = |send: &dyn Fn() -> Value| {
-        let before = wal_bytes(&node);
-        let id = api.post("/messages", send())["id"].take();
-        chat_tests::wait::until("the sent copy is stored", || {
-            api.get("/users/bot/conversations/user:ann/messages")["items"][0]["id"] == id
-        });
-        wal_bytes(&node) - before
-    };
-    let plain = [(); 2].map(|()| measure(&|| message("bot", "ann", &answer)))[1];
-    let streamed = measure(&|| stream("first"));
-    assert!(
-        plain > 4_000.0 && streamed <= 1.2 * plain,
-        "{streamed} against {plain}"
-    );
+    stream(&api, "first", &answer);
     ann.wait_for_text(r#"\"offset\":3980"#);
 
     ann.must(
@@ -116,8 +118,8 @@ fn an_answer_in_200_pieces_costs_the_storage_the_push_and_the_webhook_of_one_mes
         json!({"native": {"provider": "fcm", "token": "phone"}}),
     );
     api.put("/webhooks/all", json!({"url": endpoint.url, "events": ["message.created", "message.edited", "push.needed"]}));
-    api.post("/messages", stream("second"));
+    api.post("/messages", stream(&api, "second", &answer));
     let push = endpoint.wait_for("the push", |it| it.json()["type"] == "push.needed");
-    assert!(text(&push.json()["data"]["preview"]).starts_with("twenty bytes"));
+    assert!(text(&push.json()["data"]["preview"]).starts_with("word"));
     assert_eq!(endpoint.received().len(), 2);
 }

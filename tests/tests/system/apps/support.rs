@@ -136,6 +136,7 @@ fn a_moderator_reads_the_context_resolves_all_reports_and_deletes_recent_spam() 
         for id in &sent[7..9] {
             ann.must("report", json!({"conversation": conversation, "msgId": id}));
         }
+        assert_eq!(moderator.error("GET", &history, &Value::Null).0, 403);
         if to["group"].is_string() {
             until("both have reported", || {
                 bob.ask(

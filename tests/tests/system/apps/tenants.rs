@@ -62,11 +62,10 @@ fn a_limit_and_a_suspension_hold_for_one_app_and_outlast_a_restart() {
     });
     assert_eq!([send(&shop), send(&api)], [403, 200]);
     assert_eq!(shop.all("/users/ann/conversations").len(), 1);
+    shop.post("/users/ann/search", json!({"query": "hello"}));
     api.chatctl(&node, &["app", "resume", "shop"]);
     until("the app is resumed", || {
-        shop.call("PATCH", "/permissions", &json!({"upload": false}))
-            .0
-            == 200
+        shop.call("PUT", "/users/ann", &json!({})).0 == 200
     });
     let list = api.chatctl(&node, &["-o", "json", "app", "list"]);
     let list = Vec::from_iter(
@@ -124,7 +123,13 @@ fn a_deletion_has_a_dry_run_and_touches_no_other_app() {
         (delete("--dry-run"), apps(), contents(&shop)),
         (counts, before.clone(), [2, 1, 1, 1])
     );
+    shop.ok("PATCH", "/permissions", json!({"upload": false}));
+    api.chatctl(
+        &node,
+        &["app", "limit", "shop", "--sends-per-second", "900"],
+    );
     assert_eq!(delete("--yes")["users"], 2);
+    assert_eq!(shop.get("/permissions")["upload"], true);
     assert_eq!([&api, &shop].map(contents), [[2, 1, 1, 1], [0; 4]]);
     let deleted = json!({"name": "shop", "suspended": true, "sends_per_second": 0, "has_data": false, "api_keys": 0, "webhooks": 0});
     until("only the suspension is left", || {
@@ -135,6 +140,16 @@ fn a_deletion_has_a_dry_run_and_touches_no_other_app() {
         "spam"
     );
     assert_eq!(delete("--yes")["users"], 0);
+
+    api.post("/messages", message("@server", "ann", "notice"));
+    let sent = || {
+        api.call("GET", "/users/@server/conversations", &Value::Null)
+            .1
+            .to_string()
+    };
+    until("the sent copy is stored", || sent().contains("notice"));
+    api.chatctl(&node, &["app", "delete", "default", "--yes"]);
+    until("it is deleted", || !sent().contains("notice"));
 }
 
 #[test]
@@ -195,4 +210,32 @@ fn a_webhook_beyond_those_in_the_settings_is_delivered_retried_asked_and_purged(
     api.post("/messages", message("ann", "bob", "later"));
     until("the queue is orphaned", || pending(0));
     assert!(other.received().is_empty());
+}
+
+#[test]
+fn the_requests_to_many_hanging_webhooks_are_bounded() {
+    let folder = scratch::folder().unwrap();
+    let (node, api) = one_node(folder.path(), &["edge.memory_bytes=256Mi"]);
+    let hanging = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", hanging.local_addr().unwrap());
+    let apps = Vec::from_iter((0..45).map(|at| of(&api, &format!("app{at}"))));
+    for (api, at) in apps.iter().flat_map(|it| (0..10).map(move |at| (it, at))) {
+        api.put(
+            &format!("/webhooks/w{at}"),
+            json!({"url": url, "events": ["message.created"]}),
+        );
+    }
+    let process = format!("/proc/{}/fd", node.process().unwrap());
+    let open = || std::fs::read_dir(&process).unwrap().count();
+    let before = open();
+    for api in &apps[15..] {
+        let messages = Vec::from_iter((0..8).map(|at| message("ann", &format!("u{at}"), "hello")));
+        api.post("/messages/batch", json!({"messages": messages}));
+    }
+    until("the requests are in flight", || open() > before + 200);
+    let end = std::time::Instant::now() + std::time::Duration::from_secs(2);
+    until("all queues have had their turn", || {
+        assert!(open() < before + 256 + 32, "{} files are open", open());
+        std::time::Instant::now() > end
+    });
 }

@@ -30,7 +30,11 @@ async function forward({ client, options }: Model, { content, text }: Message, t
   const [first, ...moreFiles] = own.map(
     ({ url, thumbnailUrl, name, mimeType, sizeBytes, durationMs, dimensions }): MediaContent => ({
       ...{ type: "media", url: newLocalUrl(url), name, mimeType, sizeBytes, durationMs, dimensions },
-      thumbnailUrl: isOwnHost(client, thumbnailUrl) ? newLocalUrl(thumbnailUrl) : undefined,
+      // The user has seen no other thumbnails.
+      thumbnailUrl:
+        /^(image|video)\//.test(mimeType ?? "") && isOwnHost(client, thumbnailUrl)
+          ? newLocalUrl(thumbnailUrl)
+          : undefined,
     }),
   );
   if (!first) return outcome(client.send(to, { type: "text", text: caption, fields }));

@@ -1,5 +1,7 @@
 //! Reads a shard's part of a list, and finds the users and groups that are not listed yet.
 
+use chat_proto::ids::{ConversationId, UserId};
+
 use crate::replication::store::{Direction, Range, ReadRows, Unreadable};
 use crate::rpc::service::Reply;
 use crate::schema::command::directory::Backfill;
@@ -7,7 +9,6 @@ use crate::schema::rows::directory::{self, Entry, List, Listed, Scan};
 use crate::schema::rows::group::{Group, group_key};
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::{family, keys::Profile};
-use chat_proto::ids::{ConversationId, UserId};
 
 /// The inboxes and groups that one command lists.
 const BACKFILL_INBOXES: usize = 256;

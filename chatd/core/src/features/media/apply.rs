@@ -3,11 +3,14 @@
 //! A file has a removal row unless it is stored for good. Its own row is deleted only after its bytes, so the store
 //! never holds a file that no row names.
 
-use chat_proto::{error::Code, ids::UserId};
+use chat_proto::{
+    error::Code,
+    ids::{ConversationId, UserId},
+};
 use prost::Message;
 
 use super::rows::{Removal, displaced_key, file_key, removal_keys, usage_key};
-use crate::access::{Actor, UseInbox, UseRight, authorize};
+use crate::access::{Actor, UseInbox, UseRight, authorize, masks};
 use crate::rpc::service::Reply;
 use crate::rpc::service::media::{MediaRows, MediaUsage};
 use crate::schema::command::media::{
@@ -38,9 +41,8 @@ pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Chang
         subtract(&reported, &mut usage, changes);
         add(&displaced, &mut usage, changes);
     }
-    if let (Some(MediaStep::WithdrawUnused(ENDED_MS)), Some(file)) = (&change.step, &old) {
-        let through = crate::access::masks::of(shard)
-            .deleted_through(chat_proto::ids::ConversationId(file.group))?;
+    if let Some(file) = old.as_ref().filter(|it| it.used_ms == ENDED_MS) {
+        let through = masks::of(shard).deleted_through(ConversationId(file.group))?;
         lifetime::release(shard, file.group, through, changes)?;
     }
     let new = match (&change.step, old.clone()) {
@@ -160,7 +162,7 @@ fn create(
         usage
     };
     usage.admits(reservation.size_bytes, reservation.quota_bytes)?;
-    let file = MediaFile {
+    let mut file = MediaFile {
         user: change.user,
         id: change.id,
         secret: change.secret.clone(),
@@ -172,10 +174,12 @@ fn create(
         state: MediaState::Uploading.into(),
         due_ms: shard.context.ts_ms.saturating_add(reservation.timeout_ms),
         may_expire,
-        used_ms: shard.context.ts_ms * u64::from(reservation.conversation != 0),
-        group: lifetime::group_of(reservation.conversation),
         ..MediaFile::default()
     };
+    if may_expire && reservation.conversation != 0 {
+        file.used_ms = shard.context.ts_ms;
+        file.group = lifetime::group_of(reservation.conversation);
+    }
     // Later states add a few bytes to the row.
     if file.id == 0 || file.secret.len() != 16 || file.encoded_len() > keys::MAX_VALUE_BYTES / 2 {
         return refuse(
@@ -193,7 +197,9 @@ fn advance(mut file: MediaFile, step: &MediaStep, now_ms: u64) -> Option<MediaFi
             file.set_state(MediaState::Stored);
             file.multipart_id.clear();
             file.due_ms = 0;
-            file.used_ms = now_ms * u64::from(file.used_ms != 0);
+            if file.used_ms != 0 {
+                file.used_ms = now_ms;
+            }
         }
         (MediaStep::WithdrawUnused(ms), MediaState::Stored) if *ms == file.used_ms => {
             return advance(file, &MediaStep::Withdraw(()), now_ms);

@@ -45,10 +45,21 @@ pub(crate) fn query(
     let mut found = MediaRows::default();
     match query {
         // An erasure lists the files in order to delete them, so only this read hides them.
-        MediaQuery::File { user, .. }
+        MediaQuery::File { user, .. } | MediaQuery::Displaced { user, .. }
             if relations::is_closed(store, UserId(user).key())?
                 && !is_planted!(ServesHiddenFiles) => {}
         MediaQuery::File { user, id } => found.files.extend(store.load(&file_key(user, id))?),
+        MediaQuery::Displaced {
+            user,
+            id,
+            high,
+            low,
+        } => {
+            let secret = [high, low].map(u64::to_be_bytes);
+            found
+                .files
+                .extend(store.load(&displaced_key(user, id, secret.as_flattened()))?);
+        }
         MediaQuery::List {
             after: u64::MAX, ..
         } => {}
@@ -67,13 +78,6 @@ pub(crate) fn query(
     }
     if let MediaQuery::File { user, .. } | MediaQuery::List { user, .. } = query {
         found.usage = store.load(&usage_key(user))?.unwrap_or_default();
-    }
-    if let MediaQuery::File { user, id } = query
-        && found.usage.withdrawn_bytes > 0
-        && !relations::is_closed(store, UserId(user).key())?
-    {
-        let [from, to] = [0, u8::MAX].map(|it| displaced_key(user, id, &[it; 16]));
-        found.files.splice(..0, page(store, from, to)?);
     }
     Ok(found)
 }

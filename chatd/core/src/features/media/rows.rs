@@ -39,7 +39,8 @@ impl Removal {
     }
 }
 
-/// The first number in the key of a removal row is the time at which it is due, this plus the time of a last use, or a group.
+/// Removal rows form three lists, which the first number of their keys tells apart: the time at which a file is due,
+/// `USED` plus the time of its last use, and the id of its group.
 pub(crate) const USED: u64 = 1 << 62;
 
 pub(crate) fn displaced_key(user: u64, id: u64, secret: &[u8]) -> Key {

@@ -1,14 +1,16 @@
 //! Tests of quotas, expiry and repeated commands, on one shard in memory.
 
 use bytes::Bytes;
-use chat_proto::{error::Code, ids::ShardId};
+use chat_proto::{body, error::Code, frame, ids::ShardId, media::PATH};
+use prost::Message as _;
 
 use super::read::query;
+use crate::base::rules::Rules;
 use crate::rpc::service::Reply;
 use crate::rpc::service::media::{MAX_UPLOADS, MediaQuery, MediaRows};
-use crate::runtime::fixtures::world::{World, one_per_shard, person};
+use crate::runtime::fixtures::world::{World, member, one_per_shard, person};
 use crate::schema::command::media::{
-    MediaChange, MediaReservation, MediaState, MediaStep, find_address,
+    ENDED_MS, MediaChange, MediaReservation, MediaState, MediaStep, find_address,
 };
 use crate::schema::rows::family::MEDIA_REMOVAL;
 use crate::shard::effects::Answer;
@@ -145,4 +147,91 @@ fn after_a_doubling_a_removal_is_due_only_in_the_shard_of_its_file() {
         let removals = store.rows().filter(|(key, _)| key.family == MEDIA_REMOVAL);
         assert_eq!((due[0].user, removals.count()), (user.0, 1));
     }
+}
+
+/// Stores a file of ann that is declared for a conversation, and returns its URL.
+fn store(world: &mut World, id: u64, conversation: u64) -> String {
+    let reservation = MediaReservation {
+        conversation,
+        ..MediaReservation::default()
+    };
+    apply(world, id, 7, MediaStep::Create(reservation)).unwrap();
+    let rows = apply(world, id, 7, MediaStep::Finish(())).unwrap();
+    format!("{PATH}{}", rows.files[0].address())
+}
+
+fn send(world: &mut World, from: &str, url: &str) {
+    let media = frame::MediaReference {
+        url: url.into(),
+        ..Default::default()
+    };
+    let message = frame::Message {
+        content: Some(frame::content::Kind::Media(media).into()),
+        ..Default::default()
+    };
+    let body = body::seal(body::SCHEME_MESSAGE, [1; 16], &message.encode_to_vec());
+    let id = world.id();
+    let mut send = world.send_command(&person(from), person("cat").user().0, id);
+    send.to_name = Some("cat".into());
+    world.apply(ShardId(1), send, &body);
+    world.settle();
+}
+
+fn used_until(world: &World, ms: u64) -> Vec<u64> {
+    let files = read(world, MediaQuery::UsedUntil(ms), world.ts_ms).files;
+    files.iter().map(|it| it.id).collect()
+}
+
+#[test]
+fn each_message_renews_a_file_but_only_its_user_begins_its_expiry() {
+    let mut world = World::new(1);
+    let [own, sticker] = [1, 2].map(|id| store(&mut world, id, 0));
+    send(&mut world, "bob", &sticker);
+    send(&mut world, "ann", &sticker);
+    for from in ["ann", "ann", "bob"] {
+        let earlier_ms = world.ts_ms;
+        world.ts_ms += 10_000;
+        send(&mut world, from, &own);
+        assert_eq!(used_until(&world, world.ts_ms - 1), [0; 0]);
+        assert_eq!(used_until(&world, world.ts_ms), [1]);
+        let rows = apply(&mut world, 1, 7, MediaStep::WithdrawUnused(earlier_ms)).unwrap();
+        assert!(!rows.files[0].is_deleted());
+    }
+    let step = MediaStep::WithdrawUnused(world.ts_ms);
+    assert!(apply(&mut world, 1, 7, step).unwrap().files[0].is_deleted());
+}
+
+#[test]
+fn a_file_from_before_level_six_never_expires() {
+    let mut world = World::new(1);
+    world.rules = Rules::Five;
+    let url = store(&mut world, 1, person("cat").user().0);
+    world.rules = Rules::NEWEST;
+    send(&mut world, "ann", &url);
+    assert_eq!(used_until(&world, u64::MAX), [0; 0]);
+}
+
+#[test]
+fn any_removal_releases_further_files_of_a_deleted_group_but_none_of_its_successor() {
+    let mut world = World::new(1);
+    let (ann, group) = (person("ann"), world.create(&person("ann"), &[]));
+    for id in 100..170 {
+        store(&mut world, id, group.0);
+    }
+    let id = world.id();
+    let mut deletion = world.op_command(&ann, group, id, frame::group_change::Kind::Removed);
+    (deletion.by_server, deletion.deletes) = (true, true);
+    deletion.members = vec![member(&ann, frame::Role::Unspecified)];
+    world.commit_op(&deletion);
+    world.settle();
+    world.ts_ms += 10_000;
+    for id in 1..=64 {
+        store(&mut world, id, group.0);
+    }
+    let mut removed = Vec::new();
+    while let Some(id) = used_until(&world, ENDED_MS).first() {
+        apply(&mut world, *id, 7, MediaStep::Delete(())).unwrap();
+        removed.push(*id);
+    }
+    assert_eq!(removed, Vec::from_iter(100..170));
 }

@@ -1,7 +1,5 @@
 //! Stores an app's policy in every shard, changes a group's permissions, and keeps the times of slow mode.
 
-use crate::schema::rows::policy::AppLimits;
-use crate::schema::rows::{family, queue::QueueState};
 use chat_proto::{
     error::{Code, Refusal},
     frame::{Allowed, GroupPermissions},
@@ -15,9 +13,11 @@ use crate::schema::command::permissions::{PolicyChange, home_of};
 use crate::schema::rows::group::Group;
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::permissions;
+use crate::schema::rows::policy::AppLimits;
 use crate::schema::rows::policy::{
     self, LastPost, Policy, Right, last_post_key, policy_key, restricted_bit,
 };
+use crate::schema::rows::{family, queue::QueueState};
 use crate::schema::view::{Stepped, View, refuse};
 use crate::shard::changes::Changes;
 use crate::shard::effects::Notice;

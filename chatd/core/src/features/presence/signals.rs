@@ -29,6 +29,9 @@ pub(crate) fn send<S: ShardStore>(
     signal: &frame::Signal,
 ) -> Stepped<u32> {
     let Some(of) = ConversationId(signal.conversation).group() else {
+        if relations::is_vacant(cx.store, UserId(signal.user))? {
+            return refuse(Code::NotFound, "the sender was erased");
+        }
         let conversation = signal.user;
         let shown = frame::Signal {
             conversation,

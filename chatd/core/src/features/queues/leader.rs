@@ -1,6 +1,5 @@
 //! Wakes the dispatcher of a queue when the queue has new work.
 
-use crate::schema::rows::queue::MAX_CREDENTIALS;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -8,6 +7,7 @@ use super::read;
 use crate::replication::store::ShardStore;
 use crate::rpc::service::Reply;
 use crate::rpc::session::Origin;
+use crate::schema::rows::queue::MAX_CREDENTIALS;
 use crate::shard::leader::LeaderContext;
 use crate::shard::leader::outbound::Outbound;
 

@@ -1,16 +1,16 @@
 //! Reads queues: their counters, the events that are due, and the dead letters.
 
-use crate::rpc::service::PageFrom;
-use crate::schema::command::queues::Endpoint;
 use chat_proto::ids::InboxKey;
 
 use crate::access::notification;
 use crate::access::queued::Item;
 use crate::base::level::Feature;
 use crate::replication::store::{ReadRows, Unreadable};
+use crate::rpc::service::PageFrom;
 use crate::rpc::service::Reply;
 use crate::rpc::service::queues::{Batch, QueueStatus};
 use crate::schema::command::queues::ClaimTokens;
+use crate::schema::command::queues::Endpoint;
 use crate::schema::rows::family::{self, API_KEY, ENDPOINT};
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::queue::{

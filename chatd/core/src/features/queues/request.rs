@@ -1,6 +1,5 @@
 //! Serves PUSH_SUBSCRIBE and PUSH_UNSUBSCRIBE in a session.
 
-use crate::schema::command::queues::split_provider;
 use chat_proto::{
     error::{Code, Refusal},
     frame::{self, push_subscribe::To},
@@ -10,6 +9,7 @@ use crate::base::level::Feature;
 use crate::rpc::cost;
 use crate::rpc::request::Request;
 use crate::rpc::service::Call;
+use crate::schema::command::queues::split_provider;
 use crate::schema::command::queues::{FCM_DATA, PushChange};
 use crate::session::exchange::{Exchange, Served};
 use crate::session::interface::WebPushSettings;

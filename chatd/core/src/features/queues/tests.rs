@@ -4,8 +4,6 @@ mod doubling;
 mod leases;
 mod owners;
 
-use crate::schema::command::permissions::PolicyChange;
-use crate::schema::rows::policy::Subscriptions;
 use bytes::Bytes;
 use chat_proto::{
     body,
@@ -22,11 +20,14 @@ use crate::runtime::dispatch::reads::query;
 use crate::runtime::fixtures::world::{Person, World, person};
 use crate::schema::command;
 use crate::schema::command::accounts::{Account, AccountChange};
+use crate::schema::command::backup::{BackupStep, BackupUpdate, Provenance};
 use crate::schema::command::operations::Operation;
+use crate::schema::command::permissions::PolicyChange;
 use crate::schema::command::queues::{
     Endpoint, Outcome, Purge, PushChange, Replay, Settle, WebhookChange,
 };
 use crate::schema::rows::action::{Action, Verb};
+use crate::schema::rows::policy::Subscriptions;
 use crate::schema::rows::queue::{MAX_ENDPOINTS, PUSH_QUEUE, QueueState};
 use crate::schema::rows::{family, keys};
 use crate::schema::settings::subscription::EventKind;
@@ -213,6 +214,25 @@ fn the_most_endpoints_fit_into_the_settings_and_a_policy_takes_the_next() {
         apply(world, Purge { queue: QUEUE });
         due(world, QUEUE).len()
     };
+    let restored = BackupStep::Restored(Provenance {
+        generation: 7,
+        ..Provenance::default()
+    });
+    apply(
+        &mut world,
+        BackupUpdate {
+            step: Some(restored),
+        },
+    );
+    for (url, is_of_source) in [("new", false), ("", true)] {
+        let mut change = change(QUEUE, "default", false);
+        change.endpoint.url = url.into();
+        let Some(Answer::Service(Reply::Endpoints { endpoints, .. })) = apply(&mut world, change)
+        else {
+            panic!()
+        };
+        assert_eq!(endpoints[0].has_source_url, is_of_source);
+    }
     copy(&mut world, revision, &[subscription]);
     // A copy that was made earlier can arrive later.
     copy(&mut world, revision - 1, &[]);

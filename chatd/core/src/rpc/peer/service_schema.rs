@@ -76,6 +76,7 @@ codec_enum!(MediaQuery {
     2 = List { user, after },
     3 = Due,
     4 = UsedUntil(ms),
+    5 = Displaced { user, id, high, low },
 });
 
 codec_protobuf!(MediaChange, MediaRows,);

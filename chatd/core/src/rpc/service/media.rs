@@ -14,12 +14,23 @@ pub const MAX_UPLOADS: u32 = 256;
 /// A read of the rows of files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MediaQuery {
-    /// The files with an id, of which all but the last are displaced, and the user's usage.
+    /// The file that has an id, and the user's usage.
     File {
         /// The file's user.
         user: u64,
         /// The file's id.
         id: u64,
+    },
+    /// A reported file whose id a later upload has taken. It needs feature level 6.
+    Displaced {
+        /// The file's user.
+        user: u64,
+        /// The file's id.
+        id: u64,
+        /// The first half of its secret.
+        high: u64,
+        /// The second half.
+        low: u64,
     },
     /// A page of a user's files by id, and the user's usage.
     List {

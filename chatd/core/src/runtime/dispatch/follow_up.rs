@@ -5,7 +5,6 @@ use crate::features::media::apply::lifetime;
 use crate::features::{mentions, pins, queues, threads};
 use crate::schema::command::Command;
 use crate::schema::command::accounts::{Account, AccountChange};
-use crate::schema::command::outbox::Effect;
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::fact::{Change, Fact, Outcome, References};
@@ -28,13 +27,19 @@ pub(crate) fn react_to_facts(
         _ => &[],
     };
     references.mentions.retain(|it| !blockers.contains(it));
-    // Only the commands of a channel have entries here, and they have written no outbox.
     let mut entries = Vec::new();
     for at in 0..changes.facts.len() {
         let fact = changes.facts[at];
         index_fact(shard, command, &fact, &references, changes)?;
         if references.file_urls().next().is_some() {
-            entries.extend(lifetime::bind_message(shard, &fact, &references, changes)?);
+            let is_origin = at == 0 && !matches!(command, Command::Deliver(_));
+            entries.extend(lifetime::bind_message(
+                shard,
+                &fact,
+                is_origin,
+                &references,
+                changes,
+            )?);
         }
     }
     if let Command::Send(send) = command {
@@ -45,27 +50,24 @@ pub(crate) fn react_to_facts(
             changes,
         )?);
     }
+    // A repeated command has written nothing.
+    let picture = new_picture(command).filter(|_| !changes.writes.is_empty());
+    entries.extend(picture.and_then(|(url, by)| lifetime::keep(shard, url, by)));
     if !entries.is_empty() {
         Outboxes::push_all(shard, entries, changes)?;
-    }
-    if let Some(url) = new_picture(command) {
-        lifetime::keep(shard, url, changes)?;
     }
     queues::apply::notify::queue_events(shard, command, &references, changes)
 }
 
-/// The picture of a user or a group that a command sets.
-fn new_picture(command: &Command) -> Option<&str> {
+/// The picture of a user or a group that a command sets, and the user who sets it unless the backend does.
+fn new_picture(command: &Command) -> Option<(&str, Option<u64>)> {
     match command {
         Command::Account(Account {
+            user,
             change: Some(AccountChange::Profile(it) | AccountChange::CheckedProfile(it)),
             ..
-        }) => it.avatar_url.as_deref(),
-        Command::Deliver(deliver) => match deliver.effect.as_ref()?.effect.as_ref()? {
-            Effect::GroupChange(it) => str::from_utf8(&it.avatar.as_ref()?.url).ok(),
-            _ => None,
-        },
-        Command::GroupOp(op) => op.avatar_url(),
+        }) => Some((it.avatar_url.as_deref()?, Some(*user))),
+        Command::GroupOp(op) => Some((op.avatar_url()?, (!op.by_server).then_some(op.actor))),
         _ => None,
     }
 }

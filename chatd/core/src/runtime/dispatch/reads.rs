@@ -1,6 +1,5 @@
 //! Passes each read and each query to its feature.
 
-use crate::schema::rows::queue::MAX_BATCH;
 use bytes::Bytes;
 use chat_proto::{
     codec::{self, Encoding},
@@ -20,6 +19,7 @@ use crate::rpc::parts::{Part, PartRead};
 use crate::rpc::request::reads::{ConversationRead, GroupRead, Read};
 use crate::rpc::service::{Query, Reply};
 use crate::schema::rows::group::load_join_id;
+use crate::schema::rows::queue::MAX_BATCH;
 use crate::schema::rows::{policy, settings};
 use crate::schema::view::Stepped;
 use crate::shard::backup;

@@ -49,7 +49,7 @@ pub struct MediaFile {
     /// The file can end with its messages. It is false for a picture of a user or a group, and before feature level 6.
     #[prost(bool, tag = "13")]
     pub may_expire: bool,
-    /// When its user has last sent the file, in ms since 1970, or 0 if it does not end with a message.
+    /// When the file was last sent or declared, in ms since 1970, or [`ENDED_MS`]. It is 0 if it does not end with a message.
     #[prost(uint64, tag = "14")]
     pub used_ms: u64,
     /// The group with whose deletion the file ends, or 0.
@@ -178,15 +178,18 @@ pub fn find_last_address(url: &str) -> Option<Address> {
     parts.next()?.parse().ok()
 }
 
-/// An outbox entry that tells a user's shard that a message in a channel has some of that user's files.
+/// An outbox entry that tells a user's shard that a message or a picture has one of that user's files.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct FileUse {
-    #[prost(string, repeated, tag = "1")]
-    pub(crate) addresses: Vec<String>,
+    #[prost(string, tag = "1")]
+    pub(crate) address: String,
     #[prost(fixed64, tag = "2")]
     pub(crate) conversation: u64,
+    /// The time of the message, or 0 for a picture.
     #[prost(uint64, tag = "3")]
     pub(crate) used_ms: u64,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_by_other: bool,
 }
 
 /// An outbox entry that tells a file's shard that a report names the file, or no longer does.

@@ -1,7 +1,8 @@
 //! The command that changes an app's policy.
 
-use crate::schema::rows::policy::{AppLimits, Subscriptions};
 use chat_proto::ids::{InboxKey, UserId};
+
+use crate::schema::rows::policy::{AppLimits, Subscriptions};
 
 /// The command that changes what the users of an app may do. Repeating it sends the policy to every shard
 /// again.

@@ -1,7 +1,8 @@
 //! The commands behind the server API, webhooks and push notifications.
 
-use crate::schema::settings::subscription::Subscription;
 use bytes::Bytes;
+
+use crate::schema::settings::subscription::Subscription;
 
 /// A key of the server API, as shard 0 stores it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -70,6 +71,9 @@ pub struct Endpoint {
     /// The revision that has set the URL, if the subscription is in the app's policy. It is 0 for one in the settings.
     #[prost(uint64, tag = "72")]
     pub url_revision: u64,
+    /// Whether the source of this restored cluster had the URL in a policy.
+    #[prost(bool, tag = "73")]
+    pub has_source_url: bool,
 }
 
 impl Endpoint {

@@ -1,6 +1,5 @@
 //! The keys and values of the rows of permissions. A group's permissions are in the group's own row.
 
-use crate::schema::settings::subscription::Subscription;
 use chat_proto::{
     frame,
     ids::{GroupId, UserId},
@@ -9,6 +8,7 @@ use chat_proto::{
 use super::family;
 use super::keys::{self, Values};
 use crate::replication::store::{Key, Range, ReadRows, Unreadable};
+use crate::schema::settings::subscription::Subscription;
 
 /// Something that users may do unless their app's policy denies it. The number is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

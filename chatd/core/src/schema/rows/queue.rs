@@ -236,6 +236,14 @@ pub(crate) fn all_states() -> Range {
     keys::all(keys::SHARD, family::QUEUE, &[], 2 * MAX_CREDENTIALS)
 }
 
+/// The row that says that the source of a restored cluster had a webhook with this URL in a policy.
+pub(crate) fn source_url_key(url: &str) -> Key {
+    const SOURCE_URL: u8 = 0x24;
+    let digest = blake3::hash(url.as_bytes());
+    let sub = [&[SOURCE_URL], &digest.as_bytes()[..16]].concat();
+    Key::new(keys::SHARD.0, family::SETTINGS, &sub)
+}
+
 /// The push subscription of a device.
 pub(crate) fn subscription_key(user: UserId, device: DeviceId) -> Key {
     subscription_in(user.key(), device)

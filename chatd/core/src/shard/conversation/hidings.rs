@@ -3,7 +3,6 @@
 //! The user's inbox records that too, but it may expire the record while the home still has the message. The home
 //! therefore names these users in each operation on the message.
 
-use crate::schema::rows::{action::Verb, family, group::Member};
 use chat_proto::event::Header;
 use chat_proto::ids::{GroupId, MsgId, UserId, mix64};
 
@@ -12,6 +11,7 @@ use crate::schema::rows::channel::hiding_key;
 use crate::schema::rows::family::CHANNEL_INDEX;
 use crate::schema::rows::group::{Group, group_key};
 use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::{action::Verb, family, group::Member};
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 

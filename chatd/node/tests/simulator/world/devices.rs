@@ -299,6 +299,7 @@ impl World {
                 "threads",
                 "pins",
                 "mentions",
+                "signals",
             ];
             let hello = frame::Hello {
                 min_version: 1,

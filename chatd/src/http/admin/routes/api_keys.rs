@@ -1,6 +1,5 @@
 //! `/v1/api-keys`: creates, lists and revokes the keys of the server API, at any node.
 
-use chat_proto::error::Refusal;
 use std::sync::Arc;
 
 use axum::{
@@ -11,6 +10,7 @@ use axum::{
 };
 use chat_admin::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, ErrorCode};
 use chat_proto::error::Code;
+use chat_proto::error::Refusal;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command;

@@ -10,6 +10,7 @@ use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::permissions::PolicyChange;
 use chatd_core::schema::{rows::policy, settings::subscription::Subscription};
+use chatd_core::session::check_name;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::api_keys::{caller, refused};
@@ -19,7 +20,6 @@ use crate::http::admin::state::Admin;
 use crate::shards::caller::{Caller, unexpected};
 use crate::telemetry::logging::audit::Notes;
 use crate::workers::apps;
-use chatd_core::session::check_name;
 
 /// Lists the apps that have data, a key, a webhook or a limit.
 #[utoipa::path(get, path = "/v1/apps", responses(

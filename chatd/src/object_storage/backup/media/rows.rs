@@ -6,9 +6,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use chat_node::{startup::Config, worker::OpenCut};
-use chat_proto::{ids::UserId, media::Address};
-use chatd_core::rpc::service::media::MediaQuery;
-use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::media::MediaState;
 use logstore::{
     cache::BlockCache,
@@ -19,8 +16,8 @@ use logstore::{
 
 use crate::object_storage::backup::contents::List;
 use crate::object_storage::backup_format::layout::File;
-use crate::object_storage::media::Media;
-use crate::shards::caller::{Caller, unexpected};
+use crate::object_storage::media::{Media, file_at};
+use crate::shards::caller::Caller;
 
 const CACHE_BYTES: usize = 4 << 20;
 
@@ -44,15 +41,8 @@ pub(in crate::object_storage::backup) async fn has_row(
     caller: &Caller,
     file: &File,
 ) -> Result<bool> {
-    let address @ Address { user, id, .. } = file.address.parse()?;
-    let read = Call::Read(Query::Media(MediaQuery::File { user, id }));
-    let Reply::Media(rows) = caller.call_home(UserId(user).key(), read).await? else {
-        return Err(unexpected().into());
-    };
-    Ok(rows
-        .files
-        .iter()
-        .any(|it| it.address() == address && it.state() == MediaState::Stored))
+    let row = file_at(caller, file.address.parse()?).await?;
+    Ok(row.is_some_and(|it| it.state() == MediaState::Stored))
 }
 
 /// The replicas of a node that has not started yet.

@@ -32,10 +32,26 @@ fn the_files_of_a_deleted_group_leave_the_store_unless_something_else_uses_them(
         let group = json!({"name": "g", "owner": "ann", "members": ["bob"], "channel": channel});
         let group = api.post("/groups", group)["id"].take();
         let mut upload = |create| ann.upload(&node, ids.next().unwrap(), create);
-        let [shared, picture, sticker] = [(); 3].map(|()| upload(json!({})));
+        let [shared, picture, sticker, passed_on, foreign] = [(); 5].map(|()| upload(json!({})));
         // These are more than one command releases.
         gone.extend((0..70).map(|_| upload(json!({"conversation": group}))));
         let [sent, thumbnail, second] = [(); 3].map(|()| upload(json!({})));
+        let logos = [(); 4].map(|()| upload(json!({"conversation": group})));
+        for logo in &logos {
+            let url = format!("https://chat.example{logo}");
+            api.post(
+                "/groups",
+                json!({"name": "h", "owner": "cat", "channel": channel, "avatar_url": url}),
+            );
+        }
+        for url in [&passed_on, &foreign] {
+            ann.send(&group, media(url));
+        }
+        bob.send(&json!("bob"), media(&passed_on));
+        bob.must(
+            "profileSet",
+            json!({"avatarUrl": format!("https://chat.example{foreign}")}),
+        );
         let album = json!({"media": {"url": sent, "thumbnailUrl": thumbnail}, "extras": {"moreFiles": [{"url": second}]}});
         ann.send(&group, json!({"content": album}));
         ann.send(&json!("ann"), media(&shared));
@@ -46,12 +62,17 @@ fn the_files_of_a_deleted_group_leave_the_store_unless_something_else_uses_them(
         );
         ann.send(&group, media(&picture));
         bob.send(&group, media(&sticker));
+        ann.send(&group, media(&sticker));
         api.ok("DELETE", &format!("/groups/{}", text(&group)), Value::Null);
-        gone.extend([sent, thumbnail, second]);
-        kept.extend([shared, picture, sticker]);
+        gone.extend([sent, thumbnail, second, foreign]);
+        kept.extend(
+            [shared, picture, sticker, passed_on]
+                .into_iter()
+                .chain(logos),
+        );
     }
     until("the files are gone", || {
-        ann.must("mediaList", json!({}))["usedBytes"] == "24"
+        ann.must("mediaList", json!({}))["usedBytes"] == "64"
     });
     assert!(!gone.iter().any(|it| exists(&node, it)) && kept.iter().all(|it| exists(&node, it)));
 }

@@ -3,17 +3,17 @@
 //! A change of an endpoint also rewrites the subscriptions in the settings, which shard 0 then sends to
 //! every shard. A subscription for which the settings have no room is copied into its app's policy by the caller.
 
-use crate::base::level::Feature;
-use crate::schema::rows::queue::MAX_CREDENTIALS;
 use chat_proto::error::Code;
 use prost::Message;
 
+use crate::base::level::Feature;
 use crate::rpc::service::Reply;
 use crate::schema::command::queues::{ApiKey, ApiKeyChange, Endpoint, WebhookChange};
 use crate::schema::rows::family::{API_KEY, ENDPOINT};
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::queue::{
-    MAX_API_KEYS, MAX_ENDPOINTS, MAX_ENDPOINTS_PER_APP, PUSH_QUEUE, all_credentials, decode_rows,
+    MAX_API_KEYS, MAX_CREDENTIALS, MAX_ENDPOINTS, MAX_ENDPOINTS_PER_APP, PUSH_QUEUE,
+    all_credentials, decode_rows, source_url_key,
 };
 use crate::schema::settings::subscription::EventKind;
 use crate::schema::view::{Stepped, View, refuse};
@@ -39,7 +39,7 @@ fn most(shard: &View<'_>, earlier: usize) -> usize {
     }
 }
 
-fn has_tenants(shard: &View<'_>) -> bool {
+pub(super) fn has_tenants(shard: &View<'_>) -> bool {
     shard
         .settings()
         .is_some_and(|it| it.level().has(Feature::Backend))
@@ -97,6 +97,7 @@ pub(crate) fn webhook(
         _ if has_tenants(shard) => revision,
         _ => 0,
     };
+    new.has_source_url = shard.has(&source_url_key(&new.url))?;
     if let Some(old) = &old {
         changes.delete(keys::of_shard(ENDPOINT, &[old.id]));
         new.id = old.id;

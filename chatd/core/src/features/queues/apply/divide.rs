@@ -43,7 +43,10 @@ pub(crate) fn resume(shard: &View<'_>, _: &DivideQueues, changes: &mut Changes) 
 }
 
 fn open_all<'a>(shard: &'a View<'a>) -> Stepped<Vec<Queue<'a>>> {
-    let states = shard.range(&queue::all_states())?;
+    let mut states = shard.range(&queue::all_states())?;
+    if !super::credentials::has_tenants(shard) {
+        states.truncate(8 * queue::MAX_ENDPOINTS);
+    }
     states
         .iter()
         .map(|(key, _)| Queue::open(shard, key.number(0)))

@@ -16,6 +16,7 @@ use crate::world::driven::Task;
 mod accounts;
 mod directory;
 mod extras;
+mod files;
 mod groups;
 mod import;
 mod messages;
@@ -57,7 +58,7 @@ const fn old(name: &'static str, weight: usize, take: Take) -> Step {
 
 pub(super) const SET_PICTURE: &str = "set a picture";
 
-pub(super) static ALL: [Step; 53] = [
+pub(super) static ALL: [Step; 54] = [
     old("send directly", 12, |it| Box::pin(it.send_directly())),
     old("send to a group", 16, |it| Box::pin(it.send_to_group())),
     old("edit", 8, |it| Box::pin(it.edit())),
@@ -78,6 +79,7 @@ pub(super) static ALL: [Step; 53] = [
     step("revoke a phone", 1, |it| Box::pin(it.revoke_phone())),
     step("type", 3, |it| Box::pin(it.show_typing())),
     step("talk", 3, |it| Box::pin(it.talk())),
+    step("signal as the backend", 5, |it| Box::pin(it.signal())),
     step("erase", 5, |it| Box::pin(it.erase())),
     step("finish an erasure", 20, |it| Box::pin(it.finish_erasure())),
     step("name an erased user", 3, |it| {
@@ -207,7 +209,7 @@ impl Play<'_> {
         self.register_endpoints().await;
         self.create_accounts().await;
         for who in [0, 1, 4] {
-            self.upload(who).await;
+            self.upload(who, 0).await;
         }
         for kind in [
             Kind::Group,

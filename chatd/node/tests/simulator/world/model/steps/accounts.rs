@@ -1,11 +1,10 @@
-//! The steps that create accounts, and change their blocks, profiles, files and phones.
+//! The steps that create accounts, and change their blocks, profiles and phones.
 
 use chat_proto::{
     frame::{push_subscribe, target::To},
     ids::UserId,
 };
 use chatd_core::rpc::session::Identity;
-use chatd_core::schema::command::media::{MediaReservation, MediaStep};
 use chatd_core::schema::rows::policy::Right;
 
 use super::{
@@ -163,51 +162,6 @@ impl Play<'_> {
             .await;
         self.model.accounts[who].private.insert(draft);
         Some(())
-    }
-
-    /// Only the rows of a file are simulated, and not its bytes.
-    pub(super) async fn change_files(&mut self) -> Option<()> {
-        let who = self.account(|_, _| true)?;
-        let private = &mut self.model.accounts[who].private;
-        let kept = self
-            .files
-            .iter()
-            .find(|(_, name, _)| private.contains(name));
-        if let Some((_, name, file)) = kept.filter(|_| self.chance.permille(400)) {
-            private.remove(name);
-            self.note(format!("u{who} deletes the file {name}"));
-            let steps = [MediaStep::Delete(()), MediaStep::Forget(())];
-            self.cluster.change_file(file, steps).await.unwrap();
-        } else {
-            self.upload(who).await;
-        }
-        Some(())
-    }
-
-    pub(super) async fn upload(&mut self, who: Who) {
-        let name = self.model.marker(Secret::Private(who));
-        self.note(format!("u{who} uploads the file {name}"));
-        let file = MediaFile {
-            user: self.model.accounts[who].id,
-            id: self.files.len() as u64 + 1,
-            secret: self.cluster.id(),
-            ..MediaFile::default()
-        };
-        let reservation = MediaReservation {
-            size_bytes: 1,
-            name: name.to_string(),
-            quota_bytes: u64::MAX,
-            ..MediaReservation::default()
-        };
-        let steps = [MediaStep::Create(reservation), MediaStep::Finish(())];
-        let expected = self
-            .model
-            .with_right(who, Right::Upload, Expected::Accepted);
-        let answer = self.cluster.change_file(&file, steps).await;
-        if self.judge(answer.map_err(|it| it.code), expected).is_some() {
-            self.model.accounts[who].private.insert(name);
-        }
-        self.files.push((who, name, file));
     }
 
     /// A phone registers a new token, or that of another user who has had this phone before.

@@ -434,6 +434,10 @@ impl Play<'_> {
 
     /// Removes two members at a time. An erasure removes its own user, unless the group's id must become free.
     pub(super) async fn delete_group(&mut self, at: usize) -> Option<()> {
+        let id = self.model.groups[at].id;
+        if let Some(who) = self.account(|model, it| model.groups[at].known_to.contains(&it)) {
+            self.upload(who, id).await;
+        }
         let (model, cluster) = (&self.model, self.cluster);
         let group = &model.groups[at];
         let is_removed = |it: &&Who| model.is_active(**it) || !group.external_id.is_empty();
@@ -456,6 +460,7 @@ impl Play<'_> {
             cluster.request(step).await.unwrap();
         }
         self.model.delete_group(at);
+        self.sweep_files(id).await;
         Some(())
     }
 

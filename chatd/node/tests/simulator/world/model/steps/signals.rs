@@ -1,5 +1,8 @@
-//! The steps for typing and push-to-talk. Both may be lost, so a step repeats its signal until everybody
-//! who is owed it has received it. The check of live delivery then judges who else has.
+//! The steps for typing, a backend's signals and push-to-talk. All may be lost, so a step repeats its signal until
+//! everybody who is owed it has received it. The check of live delivery then judges who else has.
+
+use chat_proto::ids::UserId;
+use chatd_core::rpc::service::Call;
 
 use super::{super::reference::Secret, *};
 use crate::world::driven::{all, sleep};
@@ -82,6 +85,45 @@ impl Play<'_> {
                 let conversation = model.conversation(who, sender, place);
                 Fact::Typing { conversation, user }
             })
+        };
+        cluster.until(200, attempt).await;
+        Some(())
+    }
+
+    /// The backend sends a signal in the name of an account, which is sometimes not a member.
+    pub(super) async fn signal(&mut self) -> Option<()> {
+        let (mut sender, place) = self.sender()?;
+        if matches!(place, Place::Group(_)) && self.tries_anything() {
+            sender = self.account(|_, _| true)?;
+        }
+        let data = self.model.marker(Secret::Audio(sender, place));
+        self.note(format!(
+            "the backend signals {data} for u{sender} in {place:?}"
+        ));
+        let (model, cluster) = (&self.model, self.cluster);
+        let signal = frame::Signal {
+            conversation: model.conversation(sender, sender, place),
+            user: model.accounts[sender].id,
+            r#type: "stream".into(),
+            data: data.to_string(),
+        };
+        let send = async || {
+            let (app, signal) = (model.accounts[sender].app.into(), signal.clone());
+            let home = UserId(signal.conversation).key();
+            let call = Call::Signal { app, signal };
+            let answer = cluster.service_at_home(home, call).await;
+            answer.map_err(|it| it.code)
+        };
+        let is_plain = matches!(model.kind(place), None | Some(Kind::Group));
+        if !is_plain || !model.takes_part(sender, sender, place) {
+            self.judge(send().await, Expected::Refused);
+            return Some(());
+        }
+        let attempt = async || {
+            all(model.active().map(|it| cluster.connect((it, DESK)))).await;
+            send().await.unwrap();
+            sleep(TRANSIT_MS).await;
+            self.reaches_all(sender, place, |_| Fact::Marker(data))
         };
         cluster.until(200, attempt).await;
         Some(())
