@@ -83,7 +83,10 @@ fn stream(api: &Api, id: &str, answer: &str) -> Value {
 /// The size of a new node's segments after one message. Unlike that of the WAL, it does not depend on timing.
 fn stored_bytes(new: impl Fn(&Api) -> Value) -> f64 {
     let folder = scratch::folder().unwrap();
-    let (mut node, api) = one_node(folder.path(), &["cluster.shards=1"]);
+    let (node, api) = one_node(
+        folder.path(),
+        &["cluster.shards=1", "shards.flush_bytes=65536"],
+    );
     let _ann = User::connect(&node, "ann", 1);
     let id = api.post("/messages", new(&api))["id"].take();
     until("the sent copy is stored", || {
@@ -91,10 +94,12 @@ fn stored_bytes(new: impl Fn(&Api) -> Value) -> f64 {
     });
     let entries = node.metric("chatd_log_batch_entries_sum").unwrap();
     assert!(entries < 100.0, "the log has {entries} entries");
-    node.terminate().unwrap();
-    node.restart().unwrap();
-    let bytes = || node.metric("chatd_segment_bytes").unwrap();
-    until("the segments are counted", || bytes() > 4_000.0);
+    // These fill the memtable, and take almost no space in a segment.
+    for _ in 0..5 {
+        api.post("/messages", message("cat", "cat", &"a".repeat(14_000)));
+    }
+    let bytes = || node.metric("chatd_flush_written_bytes_total").unwrap();
+    until("the shard is flushed", || bytes() > 4_000.0);
     bytes()
 }
 

@@ -434,26 +434,26 @@ impl Play<'_> {
 
     /// Removes two members at a time. An erasure removes its own user, unless the group's id must become free.
     pub(super) async fn delete_group(&mut self, at: usize) -> Option<()> {
-        let id = self.model.groups[at].id;
-        if let Some(who) = self.account(|model, it| model.groups[at].known_to.contains(&it)) {
-            self.upload(who, id).await;
-        }
         let (model, cluster) = (&self.model, self.cluster);
-        let group = &model.groups[at];
+        let (group, app) = (&model.groups[at], model.groups[at].app);
         let is_removed = |it: &&Who| model.is_active(**it) || !group.external_id.is_empty();
         let members = group.members.keys().filter(is_removed);
         let members: Vec<_> = members.map(|it| model.accounts[*it].id).collect();
         if members.is_empty() {
             return None;
         }
+        let id = self.model.groups[at].id;
+        if let Some(who) = self.account(|model, it| model.groups[at].known_to.contains(&it)) {
+            self.upload(who, id).await;
+        }
         self.note(format!("the backend deletes g{at}"));
         let limits = Limits::default();
         let map = cluster.map();
-        let actor = Actor::new(group.app, "@server", &limits, &map, Level::SUPPORTED);
+        let actor = Actor::new(app, "@server", &limits, &map, Level::SUPPORTED);
         for some in members.chunks(2) {
             let remove = frame::GroupRemove {
                 op_id: cluster.id(),
-                group: group.id,
+                group: id,
                 members: some.to_vec(),
             };
             let step = |origin| actor.delete_group(&remove, origin, [0; 16]).unwrap();
