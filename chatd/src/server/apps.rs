@@ -189,7 +189,7 @@ impl Apps {
             client: Client::new(policy, self.verifier, WEBHOOK_TIMEOUT),
             concurrency: settings.webhooks.concurrency,
             extra_requests: Arc::new(tokio::sync::Semaphore::new(requests)),
-            policy_requests: tokio::sync::Semaphore::new(2 * requests.max(1)),
+            policy_requests: Arc::new(tokio::sync::Semaphore::new(2 * requests.max(1))),
             metrics: Arc::clone(metrics),
         };
         let native = Native::new(self.providers, &settings.push, Arc::clone(metrics));

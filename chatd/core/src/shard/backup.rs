@@ -73,7 +73,8 @@ fn provenance_key() -> Key {
     Key::new(keys::SHARD.0, family::SETTINGS, &[PROVENANCE])
 }
 
-/// Stores the URLs for which [`Provenance::receivers`] has no room.
+/// Stores the URLs for which [`Provenance::receivers`] has no room. Those of earlier restores stay, because their
+/// receivers are not this cluster's either.
 fn record_source_urls(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     let rows = shard.range(&queue::all_credentials(family::ENDPOINT))?;
     let endpoints: Vec<Endpoint> = queue::decode_rows(&rows)?;

@@ -5,11 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use chat_proto::ids::ShardId;
 use chatd_core::access::queued::Item;
 use chatd_core::schema::command::queues::{Endpoint, Outcome};
-use futures_util::future::OptionFuture;
 use tokio::sync::Semaphore;
 
 use super::client::Client;
-use super::window::{Load, USUAL_SIZE, Window};
+use super::window::{Load, Shares, USUAL_SIZE, Window};
 use super::{payload, signature};
 use crate::base::clock;
 use crate::telemetry::metrics::{Metrics, Reason};
@@ -65,26 +64,25 @@ pub(crate) struct Webhooks {
     /// The requests that all endpoints together may have in flight beyond their own.
     pub extra_requests: Arc<Semaphore>,
     /// All requests to the endpoints in policies, of which there can be more than the node has file descriptors.
-    pub policy_requests: Semaphore,
+    pub policy_requests: Arc<Semaphore>,
     pub metrics: Arc<Metrics>,
 }
 
 impl Webhooks {
     /// The target of an endpoint. It keeps the state of the `known` one.
     pub(super) fn target(&self, known: Option<&Arc<Target>>, endpoint: Endpoint) -> Arc<Target> {
-        let own = if endpoint.is_in_policy() {
-            1
-        } else {
-            USUAL_SIZE
+        let all = endpoint
+            .is_in_policy()
+            .then(|| Arc::clone(&self.policy_requests));
+        let shares = Shares {
+            own: Arc::new(Semaphore::new(if all.is_some() { 1 } else { USUAL_SIZE })),
+            extra: Arc::clone(&self.extra_requests),
+            all,
         };
         let (requests, warned_ms) = match known {
             Some(known) => (Arc::clone(&known.requests), Arc::clone(&known.warned_ms)),
             None => (
-                Window::new(
-                    USUAL_SIZE,
-                    self.concurrency,
-                    Some((own, Arc::clone(&self.extra_requests))),
-                ),
+                Window::new(USUAL_SIZE, self.concurrency, Some(shares)),
                 Arc::default(),
             ),
         };
@@ -115,10 +113,6 @@ impl Webhooks {
             return (item.outcome(None), false);
         }
         let endpoint = &target.endpoint;
-        let turn = endpoint
-            .is_in_policy()
-            .then(|| self.policy_requests.acquire());
-        let _turn = OptionFuture::from(turn).await;
         let id = payload::id(endpoint.id, shard, item);
         let body = payload::body(&endpoint.app, item).to_string();
         let headers = signature::headers(&endpoint.secret, id, &body);

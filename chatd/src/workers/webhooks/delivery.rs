@@ -27,6 +27,9 @@ use crate::shards::caller::{Caller, unexpected};
 const IDLE: Duration = Duration::from_secs(5);
 /// How long a batch waits for its attempts before it leases those that are still in flight.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(100);
+/// The queues of policies settle their small batches at the same moments, so that many share one log entry and sync.
+const SETTLE_PERIOD_MS: u64 = 50;
+const FEW_EVENTS: usize = 8;
 /// For how long a notification is retried.
 const PUSH_RETRY_MS: u64 = 3_600_000;
 
@@ -197,6 +200,11 @@ impl Delivery {
             timeout(BATCH_TIMEOUT, finished).await.unwrap_or_default();
         } else {
             finished.await;
+        }
+        let is_in_policy = target.as_ref().is_some_and(|it| it.endpoint.is_in_policy());
+        if is_in_policy && !batch.more && outcomes.len() < FEW_EVENTS {
+            let wait_ms = SETTLE_PERIOD_MS - clock::mono_ms() % SETTLE_PERIOD_MS;
+            sleep(Duration::from_millis(wait_ms)).await;
         }
         let settled = self.settle(target.as_deref(), outcomes, &suspects).await;
         if !attempts.is_empty() {

@@ -63,7 +63,7 @@ pub(super) async fn run(dispatcher: Arc<Dispatcher>, shard: ShardId) {
         started.into_iter().for_each(|queue| lanes.start(queue));
     }
     // A successor must not start a second lane for a queue.
-    while lanes.tasks.join_next().await.is_some() {}
+    lanes.tasks.shutdown().await;
 }
 
 struct Lanes {

@@ -42,13 +42,19 @@ impl Load {
     }
 }
 
+/// The further permits that a request needs: one of `own` or `extra`, and one of `all`.
+pub(super) struct Shares {
+    pub own: Arc<Semaphore>,
+    /// The other windows of the node use these two as well.
+    pub extra: Arc<Semaphore>,
+    pub all: Option<Arc<Semaphore>>,
+}
+
 /// The limit of the requests to one receiver.
 pub(super) struct Window {
     permits: Arc<Semaphore>,
     max_size: usize,
-    /// A request also needs a permit from one of these: the window's own, or those that all
-    /// windows of the node share.
-    shares: Option<[Arc<Semaphore>; 2]>,
+    shares: Option<Shares>,
     state: Mutex<State>,
 }
 
@@ -80,21 +86,16 @@ pub(super) struct Slot {
     permit: Option<OwnedSemaphorePermit>,
     /// The window's halvings when the slot was taken. Only a later halving can make it forfeit its permit.
     halvings: u64,
-    _share: Option<OwnedSemaphorePermit>,
+    _shares: [Option<OwnedSemaphorePermit>; 2],
 }
 
 impl Window {
-    /// With `shared`, only so many requests need no permit of that semaphore.
-    pub(super) fn new(
-        first_size: usize,
-        max_size: usize,
-        shared: Option<(usize, Arc<Semaphore>)>,
-    ) -> Arc<Self> {
+    pub(super) fn new(first_size: usize, max_size: usize, shares: Option<Shares>) -> Arc<Self> {
         let size = first_size.min(max_size).max(1);
         Arc::new(Self {
             permits: Arc::new(Semaphore::new(size)),
             max_size,
-            shares: shared.map(|(own, shared)| [Arc::new(Semaphore::new(own)), shared]),
+            shares,
             state: Mutex::new(State {
                 size,
                 ..State::default()
@@ -106,36 +107,42 @@ impl Window {
     pub(super) async fn slot(self: Arc<Self>) -> Slot {
         let acquire = |of: &Arc<Semaphore>| Arc::clone(of).acquire_owned();
         let permit = acquire(&self.permits).await.ok();
-        let mut share = None;
+        let mut shares = [None, None];
         let halvings = self.state().halvings;
-        if let Some([own, shared]) = &self.shares {
-            share = tokio::select! {
+        if let Some(Shares { own, extra, all }) = &self.shares {
+            shares[0] = tokio::select! {
                 biased;
                 share = acquire(own) => share.ok(),
-                share = acquire(shared) => share.ok(),
+                share = acquire(extra) => share.ok(),
             };
+            if let Some(all) = all {
+                shares[1] = acquire(all).await.ok();
+            }
         }
         Slot {
             halvings,
             window: self,
             permit,
-            _share: share,
+            _shares: shares,
         }
     }
 
     /// A slot, if one is free.
     pub(super) fn try_slot(self: &Arc<Self>) -> Option<Slot> {
         let acquire = |of: &Arc<Semaphore>| Arc::clone(of).try_acquire_owned().ok();
-        let share = match &self.shares {
-            Some(shares) => Some(shares.iter().find_map(acquire)?),
-            None => None,
-        };
+        let mut shares = [None, None];
+        if let Some(Shares { own, extra, all }) = &self.shares {
+            shares[0] = Some(acquire(own).or_else(|| acquire(extra))?);
+            if let Some(all) = all {
+                shares[1] = Some(acquire(all)?);
+            }
+        }
         let halvings = self.state().halvings;
         Some(Slot {
             halvings,
             permit: Some(acquire(&self.permits)?),
             window: Arc::clone(self),
-            _share: share,
+            _shares: shares,
         })
     }
 
@@ -145,7 +152,10 @@ impl Window {
 
     pub(super) fn free_slots(&self) -> usize {
         let shares = self.shares.as_ref();
-        let shares = shares.map(|it| it.iter().map(|of| of.available_permits()).sum());
+        let shares = shares.map(|Shares { own, extra, all }| {
+            let all = all.as_ref().map_or(usize::MAX, |it| it.available_permits());
+            all.min(own.available_permits() + extra.available_permits())
+        });
         self.permits
             .available_permits()
             .min(shares.unwrap_or(usize::MAX))
@@ -271,8 +281,13 @@ mod tests {
 
     #[test]
     fn the_windows_of_a_node_share_what_is_beyond_their_usual_size() {
-        let shared = Some((USUAL_SIZE, Arc::new(Semaphore::new(100))));
-        let windows = [(); 2].map(|()| Window::new(200, 200, shared.clone()));
+        let extra = Arc::new(Semaphore::new(100));
+        let shares = || Shares {
+            own: Arc::new(Semaphore::new(USUAL_SIZE)),
+            extra: Arc::clone(&extra),
+            all: None,
+        };
+        let windows = [(); 2].map(|()| Window::new(200, 200, Some(shares())));
         let mut slots = windows
             .each_ref()
             .map(|it| Vec::from_iter(from_fn(|| it.try_slot())));

@@ -31,7 +31,7 @@ use crate::schema::rows::policy::Subscriptions;
 use crate::schema::rows::queue::{MAX_ENDPOINTS, PUSH_QUEUE, QueueState};
 use crate::schema::rows::{family, keys};
 use crate::schema::settings::subscription::EventKind;
-use crate::shard::effects::Answer;
+use crate::shard::effects::{Answer, Notice};
 
 const SHARD: ShardId = ShardId(1);
 const QUEUE: u64 = 9;
@@ -236,8 +236,17 @@ fn the_most_endpoints_fit_into_the_settings_and_a_policy_takes_the_next() {
     copy(&mut world, revision, &[subscription]);
     // A copy that was made earlier can arrive later.
     copy(&mut world, revision - 1, &[]);
-    send(&mut world, "hello");
-    assert_eq!(purge(&mut world), 1);
+    let starts = [(); 2].map(|()| {
+        let id = world.id();
+        let mut send = world.send_command(&person("alice"), person("bob").user().0, id);
+        send.to_name = Some("bob".into());
+        let notices = world.commit_send(&send, "hello").notices;
+        notices
+            .iter()
+            .any(|it| matches!(it, Notice::Queued { starts: true, .. }))
+    });
+    assert_eq!(starts, [true, false]);
+    assert_eq!(purge(&mut world), 2);
     copy(&mut world, revision + 1, &[]);
     assert_eq!(purge(&mut world), 0);
     send(&mut world, "later");

@@ -64,9 +64,10 @@ fn new_picture(command: &Command) -> Option<(&str, Option<u64>)> {
     match command {
         Command::Account(Account {
             user,
+            name,
             change: Some(AccountChange::Profile(it) | AccountChange::CheckedProfile(it)),
             ..
-        }) => Some((it.avatar_url.as_deref()?, Some(*user))),
+        }) => Some((it.avatar_url.as_deref()?, name.is_empty().then_some(*user))),
         Command::GroupOp(op) => Some((op.avatar_url()?, (!op.by_server).then_some(op.actor))),
         _ => None,
     }

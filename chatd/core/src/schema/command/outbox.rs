@@ -124,7 +124,7 @@ pub enum Effect {
     /// A report names a file of the destination, or is resolved.
     #[prost(message, tag = "72")]
     FileReport(FileReport),
-    /// A channel's message has files of a user of the destination.
+    /// A message or a picture has a file of a user of the destination.
     #[prost(message, tag = "90")]
     FileUse(super::media::FileUse),
     /// A user of the destination has read a thread of a group.

@@ -251,3 +251,21 @@ fn a_plan_has_large_parts_from_level_5() {
         assert_eq!(layout.next_merge().unwrap().has_large_parts, is_large);
     }
 }
+
+#[test]
+fn an_id_without_a_time_is_remembered_until_its_message_expires() {
+    let mut world = World::new(1);
+    world.send(&person("alice"), &person("bob"), "earlier");
+    let (through, id) = (world.stores[&SHARD].applied(), world.id_at(0));
+    let send = world.send_command(&person("alice"), person("bob").user().0, id);
+    assert!(!sent(world.commit_send(&send, "once")).duplicate);
+    apply(
+        &mut world,
+        Expire {
+            number: 1,
+            through,
+            ids_before_ms: 1,
+        },
+    );
+    assert!(sent(world.commit_send(&send, "once")).duplicate);
+}
