@@ -6,6 +6,7 @@
 
 mod failure;
 mod pair;
+mod tickets;
 
 use std::{
     fs,
@@ -74,10 +75,10 @@ pub enum TlsError {
 }
 
 /// The certificate in use.
-#[derive(Debug)]
 pub(crate) struct Certificate {
     files: Files,
     current: ArcSwap<CertifiedKey>,
+    ticket_secret: ArcSwap<[u8; 32]>,
 }
 
 impl Certificate {
@@ -86,7 +87,7 @@ impl Certificate {
     /// # Errors
     /// [`TlsError`] if they cannot be read or do not belong together.
     pub(crate) fn load(files: Files) -> Result<Self, TlsError> {
-        let pair = read(&files)?;
+        let (pair, secret) = read_with_secret(&files)?;
         let chain: usize = pair.cert.iter().map(|certificate| certificate.len()).sum();
         if chain > CHAIN_BYTES {
             tracing::warn!(
@@ -97,6 +98,7 @@ impl Certificate {
         Ok(Self {
             files,
             current: ArcSwap::from_pointee(pair),
+            ticket_secret: ArcSwap::from_pointee(secret),
         })
     }
 
@@ -105,11 +107,12 @@ impl Certificate {
     /// # Errors
     /// [`TlsError`]; the old certificate then stays in use.
     pub(crate) fn reload(&self) -> Result<bool, TlsError> {
-        let pair = read(&self.files)?;
+        let (pair, secret) = read_with_secret(&self.files)?;
         if pair.cert == self.current.load().cert {
             return Ok(false);
         }
         self.current.store(Arc::new(pair));
+        self.ticket_secret.store(Arc::new(secret));
         Ok(true)
     }
 
@@ -149,7 +152,7 @@ impl Certificate {
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         // Two tickets are the default; a client opens one connection.
         config.send_tls13_tickets = 1;
-        config.ticketer = aws_lc_rs::Ticketer::new().map_err(|e| TlsError::Make(e.to_string()))?;
+        config.ticketer = self.tickets("TCP")?;
         Ok(Arc::new(config))
     }
 
@@ -162,8 +165,20 @@ impl Certificate {
         // No early data yet: a replay must not replace a session.
         config.max_early_data_size = 0;
         config.send_tls13_tickets = 1;
+        config.ticketer = self.tickets("QUIC")?;
         quinn::crypto::rustls::QuicServerConfig::try_from(config)
             .map_err(|error| TlsError::Make(error.to_string()))
+    }
+
+    fn tickets(
+        self: &Arc<Self>,
+        transport: &'static str,
+    ) -> Result<Arc<tickets::Tickets>, TlsError> {
+        Ok(Arc::new(tickets::Tickets {
+            certificate: Arc::clone(self),
+            transport,
+            local: aws_lc_rs::Ticketer::new().map_err(|it| TlsError::Make(it.to_string()))?,
+        }))
     }
 
     fn config(
@@ -175,6 +190,12 @@ impl Certificate {
             .map_err(|error| TlsError::Make(error.to_string()))?
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(self) as _))
+    }
+}
+
+impl std::fmt::Debug for Certificate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.files.fmt(f)
     }
 }
 
@@ -203,14 +224,22 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 
 /// Reads a certificate chain and its key.
 pub(crate) fn read(files: &Files) -> Result<CertifiedKey, TlsError> {
+    Ok(read_with_secret(files)?.0)
+}
+
+/// Also returns the secret of the session tickets.
+fn read_with_secret(files: &Files) -> Result<(CertifiedKey, [u8; 32]), TlsError> {
     let chain = certificates(&files.certificate)?;
     let key = pem::private_key(&bytes(&files.key)?);
     let key = key.map_err(|error| file_error(&files.key, error))?;
-    pair::join(chain, key).map_err(|error| TlsError::Pair {
-        certificate: files.certificate.display().to_string(),
-        key: files.key.display().to_string(),
-        error,
-    })
+    let secret = tickets::secret(key.secret_der());
+    pair::join(chain, key)
+        .map(|it| (it, secret))
+        .map_err(|error| TlsError::Pair {
+            certificate: files.certificate.display().to_string(),
+            key: files.key.display().to_string(),
+            error,
+        })
 }
 
 fn bytes(path: &Path) -> Result<Vec<u8>, TlsError> {

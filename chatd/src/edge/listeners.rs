@@ -25,6 +25,7 @@ use super::admission::{Admission, ConnectionSlot, SlotWatch, Source};
 use super::connection::Connection;
 use super::quic::anti_amplification::{AmplificationLimiter, Handshake, UnvalidatedAddresses};
 use super::quic::migration::{self, CountingRuntime};
+use super::quic::steering::{self, Place};
 use super::quic::{self, Quic};
 use super::shared::Shared;
 use super::websocket::upgrade::Rules;
@@ -75,10 +76,10 @@ pub(crate) struct Bound {
     /// The bound address, with the assigned port if port 0 was requested.
     pub address: SocketAddr,
     tcp: Vec<StdTcpListener>,
-    udp: Option<UdpSocket>,
+    udp: Vec<UdpSocket>,
 }
 
-/// Binds each address for WebSocket, with one TCP socket for each acceptor, and for QUIC if a
+/// Binds each address for WebSocket, with one TCP socket for each acceptor, and likewise for QUIC if a
 /// buffer size is given.
 pub(crate) fn bind_all(
     addresses: &[SocketAddr],
@@ -123,8 +124,9 @@ fn bind(
         .collect::<Result<_, _>>()
         .map_err(|error| failed("TCP", error))?;
     let udp = udp_buffer_bytes
-        .map(|bytes| udp_socket(at, only_v6, bytes))
-        .transpose()
+        .map_or(Ok(Vec::new()), |bytes| {
+            udp_sockets(at, only_v6, acceptors, bytes)
+        })
         .map_err(|error| failed("UDP", error))?;
     Ok(Bound {
         address: at,
@@ -185,12 +187,41 @@ pub(crate) fn tcp_socket(
     Ok(socket.into())
 }
 
-/// One socket receives the packets of all connections, so a burst would overflow the default buffer.
-fn udp_socket(address: SocketAddr, only_v6: bool, buffer_bytes: usize) -> io::Result<UdpSocket> {
-    let socket = socket(address, only_v6, Type::DGRAM, Protocol::UDP)?;
-    socket.bind(&address.into())?;
-    socket.set_recv_buffer_size(buffer_bytes)?;
-    socket.set_send_buffer_size(buffer_bytes)?;
+/// Binds several sockets if the kernel can steer packets by their connection, and otherwise one.
+fn udp_sockets(
+    address: SocketAddr,
+    only_v6: bool,
+    wanted: usize,
+    buffer_bytes: usize,
+) -> io::Result<Vec<UdpSocket>> {
+    let open = |is_shared| {
+        let socket = socket(address, only_v6, Type::DGRAM, Protocol::UDP)?;
+        socket.set_reuse_port(is_shared)?;
+        socket.bind(&address.into())?;
+        // A socket receives the packets of many connections, so a burst would overflow the default buffer.
+        socket.set_recv_buffer_size(buffer_bytes)?;
+        socket.set_send_buffer_size(buffer_bytes)?;
+        io::Result::Ok(socket)
+    };
+    // A socket without `SO_REUSEPORT` also checks that the port is free.
+    check_buffers(&open(false)?, buffer_bytes)?;
+    let count = u8::try_from(wanted)
+        .unwrap_or(u8::MAX)
+        .min(steering::MAX_ENDPOINTS);
+    if count > 1 {
+        let sockets = (0..count).map(|_| open(true).map(UdpSocket::from));
+        let sockets: Vec<_> = sockets.collect::<io::Result<_>>()?;
+        match steering::steer(&sockets[0], count) {
+            Ok(()) => return Ok(sockets),
+            Err(error) => {
+                tracing::info!(%error, "the kernel cannot steer QUIC packets, so one socket receives all")
+            }
+        }
+    }
+    Ok(vec![open(false)?.into()])
+}
+
+fn check_buffers(socket: &Socket, buffer_bytes: usize) -> io::Result<()> {
     // Linux reports twice the requested size.
     let receive = socket.recv_buffer_size()? / 2;
     let send = socket.send_buffer_size()? / 2;
@@ -203,7 +234,7 @@ fn udp_socket(address: SocketAddr, only_v6: bool, buffer_bytes: usize) -> io::Re
              dropped: set net.core.rmem_max and net.core.wmem_max to edge.udp_buffer_bytes"
         );
     }
-    Ok(socket.into())
+    Ok(())
 }
 
 /// The state and settings that the client listeners share.
@@ -257,20 +288,22 @@ impl Edge {
             tasks.push(tokio::spawn(self.watchdog.task("TCP port", accept)));
         }
         let mut endpoints = Vec::new();
-        if let (Some(server), Some(socket)) = (quic, bound.udp) {
+        let unvalidated = Arc::new(UnvalidatedAddresses::default());
+        let count = u8::try_from(bound.udp.len()).expect("an address has few sockets");
+        for (index, socket) in (0..).zip(bound.udp) {
+            let Some(server) = quic else { break };
             let runtime = Arc::new(CountingRuntime);
-            let unvalidated = Arc::new(UnvalidatedAddresses::default());
             let socket = AmplificationLimiter::new(
                 runtime.wrap_udp_socket(socket)?,
                 Arc::clone(&unvalidated),
             );
             let endpoint = quinn::Endpoint::new_with_abstract_socket(
-                quic::endpoint_config(secret, bound.address),
+                quic::endpoint_config(secret, bound.address, Place { index, count }),
                 Some(server.clone()),
                 Arc::new(socket),
                 runtime,
             )?;
-            let accept = accept_quic(Arc::clone(self), endpoint.clone(), unvalidated);
+            let accept = accept_quic(Arc::clone(self), endpoint.clone(), Arc::clone(&unvalidated));
             tokio::spawn(self.watchdog.task("QUIC port", accept));
             endpoints.push(endpoint);
         }
@@ -459,6 +492,28 @@ mod tests {
         }
         let overlap = bind(&[v4(port), SocketAddr::from(([127, 0, 0, 1], port))]);
         assert!(matches!(overlap, Err(BindError::Overlap(..))));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_packet_from_any_address_reaches_the_socket_that_has_issued_its_id() {
+        use quinn::ConnectionIdGenerator as _;
+        let free = || bind_all(&[SocketAddr::from(([127, 0, 0, 1], 0))], 3, Some(65_536)).ok();
+        // The port is chosen for TCP, so another test may have it for UDP.
+        let bound = (0..10).find_map(|_| free()).unwrap().remove(0);
+        assert_eq!(bound.udp.len(), 3);
+        for (index, socket) in (0..).zip(&bound.udp) {
+            socket
+                .set_read_timeout(Some(Duration::from_secs(10)))
+                .unwrap();
+            for header in [&[0x40][..], &[0xc0, 0, 0, 0, 1, 8]].repeat(8) {
+                let packet = [header, &Place { index, count: 3 }.generate_cid()[..]].concat();
+                let (from, mut received) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 32]);
+                from.send_to(&packet, bound.address).unwrap();
+                let length = socket.recv(&mut received).unwrap();
+                assert_eq!(received[..length], packet);
+            }
+        }
     }
 
     /// The allocator's next size is 768: with two million connections that is 256 MB.

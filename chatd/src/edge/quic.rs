@@ -8,6 +8,7 @@
 
 pub(super) mod anti_amplification;
 pub(super) mod migration;
+pub(super) mod steering;
 
 use std::{
     collections::VecDeque,
@@ -29,8 +30,6 @@ use super::transport::{Arrival, Transport, forget_written, grow, too_much_before
 
 /// Bytes of one read.
 const READ_BYTES: usize = 16 * 1024;
-/// Bytes of a connection id.
-const ID_BYTES: usize = 8;
 /// Bytes of the length before a frame.
 const LENGTH_BYTES: usize = 4;
 /// A client that does not read a page within this time is closed, to free the memory.
@@ -89,44 +88,32 @@ pub(crate) fn server_config(
 /// The secret survives a restart, so clients learn at once that their connections are gone. Without
 /// it they would wait for their own timeout of half a minute or more.
 ///
-/// At most one reset is sent per millisecond, so forged packets cost little. A client retransmits
+/// An endpoint sends at most one reset per millisecond, so forged packets cost little. A client retransmits
 /// until it gets one.
 ///
-/// Each listen address has its own key. With a shared one, an attacker could replay a packet to
-/// another address and get the token that resets a live connection (RFC 9000, section 21.11).
+/// Each endpoint has its own key. With a shared one, an attacker could replay a packet to
+/// another endpoint and get the token that resets a live connection (RFC 9000, section 21.11).
 #[must_use]
-pub(crate) fn endpoint_config(secret: &[u8; 32], address: SocketAddr) -> quinn::EndpointConfig {
-    let mut config = quinn::EndpointConfig::new(Arc::new(ResetKey::new(secret, address)));
+pub(crate) fn endpoint_config(
+    secret: &[u8; 32],
+    address: SocketAddr,
+    place: steering::Place,
+) -> quinn::EndpointConfig {
+    let mut config =
+        quinn::EndpointConfig::new(Arc::new(ResetKey::new(secret, address, place.index)));
     config
         .min_reset_interval(Duration::from_millis(1))
-        .cid_generator(|| Box::new(RandomIds));
+        .cid_generator(move || Box::new(place));
     config
-}
-
-/// Generates random connection IDs. quinn's own IDs carry a hash whose key changes at every start, so
-/// packets of connections from before a restart would be dropped without a reset.
-struct RandomIds;
-
-impl quinn::ConnectionIdGenerator for RandomIds {
-    fn generate_cid(&mut self) -> quinn::ConnectionId {
-        quinn::ConnectionId::new(&rand::random::<[u8; ID_BYTES]>())
-    }
-
-    fn cid_len(&self) -> usize {
-        ID_BYTES
-    }
-
-    fn cid_lifetime(&self) -> Option<Duration> {
-        None
-    }
 }
 
 /// Signs reset tokens.
 struct ResetKey([u8; 32]);
 
 impl ResetKey {
-    fn new(secret: &[u8; 32], address: SocketAddr) -> Self {
-        let material = [secret, address.to_string().as_bytes()].concat();
+    fn new(secret: &[u8; 32], address: SocketAddr, endpoint: u8) -> Self {
+        let mut material = [secret, address.to_string().as_bytes()].concat();
+        material.extend((endpoint > 0).then_some(endpoint));
         Self(blake3::derive_key(
             "chatd 2026-11 stateless reset of QUIC",
             &material,

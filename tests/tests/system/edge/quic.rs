@@ -2,7 +2,10 @@
 
 use std::{
     io::{Read as _, Write as _},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -594,4 +597,35 @@ async fn early_data_is_not_accepted() {
         again.into_0rtt().is_err(),
         "the server's tickets allow no early data"
     );
+}
+
+#[tokio::test]
+async fn a_tls_session_resumes_after_a_restart() {
+    let (mut node, verified) = (dev(&[]), Arc::new(AtomicUsize::new(0)));
+    let count = Arc::clone(&verified);
+    let mut tls = chat_net::trust::delegated(Arc::new(move |_, _| {
+        count.fetch_add(1, Relaxed);
+        Ok(())
+    }));
+    tls.alpn_protocols = vec![b"chat/1".to_vec()];
+    let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
+    let mut endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+    endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(tls)));
+    for _ in 0..2 {
+        let connecting = endpoint.connect(node.address(), "localhost").unwrap();
+        let connection = connecting.await.unwrap();
+        let (mut send, mut receive) = connection.open_bi().await.unwrap();
+        send.write_all(&framed(&hello("dev:alice"))).await.unwrap();
+        assert!(matches!(
+            read(&mut receive).await.body,
+            Some(Body::Welcome(_))
+        ));
+        assert_eq!(
+            verified.load(Relaxed),
+            1,
+            "a resumed session has no certificate"
+        );
+        node.kill();
+        node.restart().unwrap();
+    }
 }
