@@ -49,6 +49,9 @@ pub(crate) struct Plan {
     /// Another chatd to compare with. It runs first.
     #[arg(long, value_name = "PATH")]
     before: Option<PathBuf>,
+    /// A setting of that other chatd; may be repeated.
+    #[arg(long, value_name = "SETTING", requires = "before")]
+    before_set: Vec<String>,
     /// The largest size that `--before` grows to. The default is the first size.
     #[arg(long, value_name = "SIZE", value_parser = parse_size, requires = "before")]
     before_up_to: Option<u64>,
@@ -113,9 +116,10 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
 /// Grows one node through the sizes of its side, and measures it at each.
 async fn grow(plan: &Plan, side: Side, binary: Option<&Path>, figures: &mut Figures) -> Result<()> {
     let (settings, largest) = match side {
-        Side::Before => (Vec::new(), plan.before_up_to.unwrap_or(plan.sizes[0])),
-        _ => (plan.set.iter().map(String::as_str).collect(), u64::MAX),
+        Side::Before => (&plan.before_set, plan.before_up_to.unwrap_or(plan.sizes[0])),
+        _ => (&plan.set, u64::MAX),
     };
+    let settings = Vec::from_iter(settings.iter().map(String::as_str));
     let mut node = node::start(binary, &settings).await?;
     let mut writes = Writes::new(Fill::new(plan.text, plan.inboxes(), &plan.sizes)?);
     for &size in plan.sizes.iter().filter(|size| **size <= largest) {

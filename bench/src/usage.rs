@@ -88,6 +88,12 @@ impl ThreadTimes {
         Self(threads.filter_map(time).collect())
     }
 
+    /// Seconds of CPU of the busiest thread since `before`.
+    pub(crate) fn most_since(&self, before: &Self) -> f64 {
+        let grown = |(thread, now): (&OsString, &f64)| now - before.0.get(thread).unwrap_or(&0.0);
+        self.0.iter().map(grown).fold(0.0, f64::max) / 1e9
+    }
+
     /// Seconds of CPU of all threads since `before`.
     ///
     /// # Errors

@@ -27,6 +27,7 @@ mod restore;
 mod role;
 mod shard_startup;
 mod snapshot;
+mod threads;
 mod volume;
 
 use std::{
@@ -400,9 +401,10 @@ fn connections(settings: &Settings, data: &Data, workers: usize) -> Result<(usiz
         // The WAL's budget and pool, plus the files for control records, one being created, and the
         // manifest.
         log_files: log.budget_bytes / log.file_bytes + log.pool_files as u64 + 4,
-        segments: (MapLimits::DESCRIPTORS + 2 * logstore::merge::MAX_OPEN_FILES) as u64
-            + FLUSH_FILES,
-        listeners: (settings.listen.len() * (workers + 1) + 1) as u64,
+        segments: MapLimits::DESCRIPTORS as u64
+            + u64::from(threads::background(settings))
+                * (2 * logstore::merge::MAX_OPEN_FILES as u64 + FLUSH_FILES),
+        listeners: (settings.listen.len() * 2 * workers + 1) as u64,
         admin: (port::CONNECTIONS
             + 1
             + settings

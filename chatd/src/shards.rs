@@ -1,7 +1,7 @@
 //! The shards of this node and the threads that run them.
 //!
 //! Shard threads step the Raft replicas. The WAL thread commits their entries with one write and one
-//! sync. The flush thread writes segments, the compaction thread merges them, and reader threads load
+//! sync. Flush threads write segments, compaction threads merge them, and reader threads load
 //! data that is not in memory.
 //!
 //! Sessions reach the shards through [`Shards::submit`], and shards reach sessions through

@@ -15,7 +15,7 @@ use crate::{
     report::median,
     service::Chat,
     stored::{self, BACKLOG, MERGED, PROGRESS_EVERY},
-    usage,
+    usage::{self, ThreadTimes},
 };
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
@@ -75,10 +75,15 @@ impl Writes {
         self.load(node, size / 2).await?;
         stored::wait_for_compaction(node).await?;
         let retried = self.fill.retried.load(Relaxed);
+        let process = [node::process(node)?];
+        let times = || ["compaction", "flush", "shards"].map(|it| ThreadTimes::named(&process, it));
+        let times_before = times();
         let samples = self.load(node, size).await?;
         let waited = stored::wait_for_compaction(node).await?;
         let compacted = self.sample(node)?;
         let (first, last) = (&samples[0], &samples[samples.len() - 1]);
+        let (times, messages) = (times(), (last.messages - first.messages) as f64);
+        let busiest_us = |at: usize| times[at].most_since(&times_before[at]) * 1e6 / messages;
         let last_tenth = samples.iter().rfind(|it| it.messages <= size - size / 10);
         let last_tenth = last_tenth.context("no sample before the last tenth")?;
         let memory: Vec<_> = samples.iter().map(|it| it.anonymous_bytes / MIB).collect();
@@ -90,6 +95,9 @@ impl Writes {
             (Figure::Stored, stored_bytes / MIB),
             (Figure::SendCpu, compacted.cpu_us_since(first)),
             (Figure::SendCpuAtEnd, last.cpu_us_since(last_tenth)),
+            (Figure::MergeThreadCpu, busiest_us(0)),
+            (Figure::FlushThreadCpu, busiest_us(1)),
+            (Figure::ShardThreadCpu, busiest_us(2)),
             (Figure::SendRate, last.rate_since(first)),
             (Figure::Retried, retried as f64),
             (Figure::CompactionWait, waited.as_secs_f64()),

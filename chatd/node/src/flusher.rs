@@ -1,4 +1,4 @@
-//! Writes frozen memtables as segments, one at a time, because flushes share the disk with the WAL. The
+//! Writes frozen memtables as segments, one at a time. A large node has several flushers. The
 //! flusher also does the file I/O of scrub and repair. That of snapshot transfers keeps no state, so a
 //! driver can run it on another thread.
 

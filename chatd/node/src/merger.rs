@@ -1,13 +1,20 @@
-//! Executes a node's merges at a set pace. The first merge of each [`Lane`] runs, and the two take turns.
+//! Executes merges at a set pace. The first merge of each [`Lane`] runs, and the two take turns. The mergers of
+//! one node share the pace and the free disk space.
 //!
 //! A merge advances in small steps. Whoever drives the merger calls [`Merger::step`] at
 //! [`Merger::deadline_ms`], so it can stop between any two of them.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
 use chat_proto::ids::ShardId;
 use logstore::{
-    merge::{MergeError, MergeJob, MergeStep},
+    merge::{MergeError, MergeStep},
     storage::Storage,
 };
 
@@ -25,17 +32,27 @@ pub struct Merger {
     queues: [Queue; 2],
     /// The lane that took the last step.
     last: Lane,
-    /// The time of the next step, in microseconds so that small steps add up.
+    budget: Arc<Budget>,
+    /// The time of this merger's next step.
     next_us: u64,
     /// The lack of space has been logged, and no merge has finished since.
     has_warned: bool,
 }
 
+/// What all mergers of a node have used.
+#[derive(Default)]
+struct Budget {
+    /// The time up to which the pace is spent, in microseconds so that small steps add up.
+    spent_us: AtomicU64,
+    /// The size of the inputs of the merges that have begun.
+    running_bytes: AtomicU64,
+}
+
 #[derive(Default)]
 struct Queue {
     merges: VecDeque<Job>,
-    /// The size of the first merge's inputs, once it has begun.
-    running_bytes: Option<u64>,
+    /// Whether the first merge has begun.
+    has_begun: bool,
 }
 
 impl Merger {
@@ -50,8 +67,22 @@ impl Merger {
             bytes_per_second,
             queues: Default::default(),
             last: Lane::Large,
+            budget: Arc::default(),
             next_us: 0,
             has_warned: false,
+        }
+    }
+
+    /// A further merger of the same node.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self {
+            budget: Arc::clone(&self.budget),
+            ..Self::new(
+                Arc::clone(&self.storage),
+                self.reserve_bytes,
+                self.bytes_per_second,
+            )
         }
     }
 
@@ -92,13 +123,17 @@ impl Merger {
             }
         };
         let shard = ShardId(job.key().shard);
-        let has_begun = queue.running_bytes.take().is_some();
-        let may_start = has_begun || frees_space || self.fits(&job);
-        let outcome = match may_start.then(|| job.step()) {
+        let (has_begun, input_bytes) = (std::mem::take(&mut queue.has_begun), job.input_bytes());
+        let may_start = has_begun || self.reserve(input_bytes, frees_space);
+        let stepped = may_start.then(|| job.step());
+        if !matches!(stepped, None | Some(Ok(MergeStep::More { .. }))) {
+            self.budget.running_bytes.fetch_sub(input_bytes, Relaxed);
+        }
+        let outcome = match stepped {
             Some(Ok(MergeStep::More { job, bytes })) => {
                 self.charge(now_ms, bytes);
                 let queue = &mut self.queues[lane as usize];
-                queue.running_bytes = Some(job.input_bytes());
+                queue.has_begun = true;
                 return queue.merges.push_front(Job::Merge { job, frees_space });
             }
             Some(Ok(MergeStep::Done(merged))) => {
@@ -130,17 +165,22 @@ impl Merger {
         ));
     }
 
-    /// Delays the next step by the time that these bytes take at the pace.
+    /// Delays the next step until the pace has covered these bytes, and those that any merger has charged before.
     fn charge(&mut self, now_ms: u64, bytes: u64) {
         let took_us = bytes * 1_000_000 / self.bytes_per_second.max(1);
-        self.next_us = self.next_us.max(now_ms * 1_000) + took_us;
+        self.budget.spent_us.fetch_max(now_ms * 1_000, Relaxed);
+        self.next_us = self.budget.spent_us.fetch_add(took_us, Relaxed) + took_us;
     }
 
-    /// Whether the disk has space for a merge, and for the one that is running in the other lane.
-    fn fits(&self, job: &MergeJob) -> bool {
-        let running: u64 = self.queues.iter().filter_map(|it| it.running_bytes).sum();
-        let needed = (job.input_bytes() + running).saturating_add(self.reserve_bytes);
-        self.storage.free_bytes().is_ok_and(|free| free >= needed)
+    /// Counts a merge as begun, if it frees space or the disk has space for it beside those that are running.
+    fn reserve(&self, input_bytes: u64, frees_space: bool) -> bool {
+        let running = self.budget.running_bytes.fetch_add(input_bytes, Relaxed);
+        let needed = (input_bytes + running).saturating_add(self.reserve_bytes);
+        let fits = frees_space || self.storage.free_bytes().is_ok_and(|free| free >= needed);
+        if !fits {
+            self.budget.running_bytes.fetch_sub(input_bytes, Relaxed);
+        }
+        fits
     }
 }
 
@@ -188,21 +228,47 @@ mod tests {
         shard
     }
 
+    fn merge(shard: &Shard, lane: Lane) -> Merge {
+        let plan = MergePlan {
+            inputs: vec![shard.runs()[0].id],
+            expire_ids_before_ms: None,
+        };
+        let (job, frees_space) = (Box::new(shard.merge_job(&plan).unwrap()), false);
+        Merge {
+            lane,
+            job: Job::Merge { job, frees_space },
+        }
+    }
+
+    #[test]
+    fn the_mergers_of_a_node_share_the_pace_and_the_disk_space() {
+        let disk = SimulatedDisk::new();
+        let shards = [1, 2].map(|it| shard_with_one_run(&disk, it, 200_000));
+        let mut first = Merger::new(Arc::new(disk.clone()), RESERVE_BYTES, 1 << 20);
+        let (mut second, mut out) = (first.sibling(), Vec::new());
+        let for_both = RESERVE_BYTES + 2 * shards[0].runs()[0].bytes;
+        first.take(merge(&shards[0], Lane::Small));
+        first.step(0, &mut out);
+        for (free_bytes, fits) in [(for_both - 1, false), (for_both, true)] {
+            disk.set_capacity(Some(disk.used() + free_bytes));
+            second.take(merge(&shards[1], Lane::Small));
+            second.step(0, &mut out);
+            assert_eq!(second.deadline_ms().is_some(), fits);
+        }
+        let deadlines = [&first, &second].map(|it| it.deadline_ms().unwrap() / 1_000);
+        assert_eq!(deadlines, [1, 2]);
+        for merger in [&mut first, &mut second] {
+            while let Some(due_ms) = merger.deadline_ms() {
+                merger.step(due_ms, &mut out);
+            }
+        }
+        assert_eq!(first.budget.running_bytes.load(Relaxed), 0);
+    }
+
     #[test]
     fn a_small_merge_overtakes_a_large_one_but_does_not_take_its_disk_space() {
         let disk = SimulatedDisk::new();
         let [small, large] = [(1, 1), (2, 200_000)].map(|it| shard_with_one_run(&disk, it.0, it.1));
-        let merge = |shard: &Shard, lane| {
-            let plan = MergePlan {
-                inputs: vec![shard.runs()[0].id],
-                expire_ids_before_ms: None,
-            };
-            let (job, frees_space) = (Box::new(shard.merge_job(&plan).unwrap()), false);
-            Merge {
-                lane,
-                job: Job::Merge { job, frees_space },
-            }
-        };
         let outcomes = |free_bytes| {
             disk.set_capacity(Some(disk.used() + free_bytes));
             let (mut merger, mut out) = (

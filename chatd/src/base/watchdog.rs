@@ -41,12 +41,12 @@ pub enum Role {
     Shards(u16),
     /// Writes the WAL.
     Log,
-    /// Writes segments.
-    Flush,
+    /// The flush thread with this index, which writes segments.
+    Flush(u16),
     /// Reads and writes the files of snapshot transfers.
     Transfer,
-    /// Merges segments.
-    Merge,
+    /// The compaction thread with this index.
+    Merge(u16),
     /// Preallocates WAL files.
     Pool,
     /// The reader thread with this index.
@@ -64,9 +64,11 @@ impl std::fmt::Display for Role {
         match self {
             Self::Shards(number) => write!(f, "shards-{number}"),
             Self::Log => f.write_str("log"),
-            Self::Flush => f.write_str("flush"),
+            Self::Flush(0) => f.write_str("flush"),
+            Self::Flush(number) => write!(f, "flush-{number}"),
             Self::Transfer => f.write_str("transfer"),
-            Self::Merge => f.write_str("compaction"),
+            Self::Merge(0) => f.write_str("compaction"),
+            Self::Merge(number) => write!(f, "compaction-{number}"),
             Self::Pool => f.write_str("pool"),
             Self::Reader(number) => write!(f, "reader-{number}"),
             Self::Search(number) => write!(f, "search-{number}"),
@@ -97,12 +99,12 @@ impl Doing {
         let to = |role| match role {
             Role::Shards(number) => u64::from(number) << 8,
             Role::Log => 1 << 4,
-            Role::Flush => 2 << 4,
+            Role::Flush(number) => u64::from(number) << 8 | 2 << 4,
             Role::Pool => 3 << 4,
             Role::Reader(number) => u64::from(number) << 8 | 4 << 4,
             Role::Transfer => 6 << 4,
             // No thread sends to these roles.
-            Role::Merge | Role::Search(_) | Role::Start | Role::Task(_) => 5 << 4,
+            Role::Merge(_) | Role::Search(_) | Role::Start | Role::Task(_) => 5 << 4,
         };
         match self {
             Self::Waits => 0,
@@ -118,7 +120,7 @@ impl Doing {
         let to = match bits >> 4 & 0xf {
             0 => Role::Shards(number),
             1 => Role::Log,
-            2 => Role::Flush,
+            2 => Role::Flush(number),
             3 => Role::Pool,
             4 => Role::Reader(number),
             6 => Role::Transfer,

@@ -277,6 +277,7 @@ async fn start_shards(
     } = parts;
     let config = start::Config {
         node: node_config(settings, data, record, panicked)?,
+        background_threads: super::threads::background(settings),
         scrub_bytes_per_second: settings.scrub.bytes_per_second,
         trace_log_writes: settings.log.trace_writes.clone(),
         max_queued_bytes: super::memory::sizes(settings, settings.cluster.shards).queue_bytes,
@@ -346,11 +347,7 @@ pub(super) fn node_config(
         cache_bytes: sizes.block_cache_bytes,
         row_cache_bytes: sizes.row_cache_bytes,
         maps: super::memory::map_limits(),
-        workers: match own.threads {
-            // Sockets need cores too: see docs/decisions/0008.
-            0 => std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)),
-            threads => threads,
-        },
+        workers: super::threads::shards(settings),
         shards,
         doublings: record.map_or(0, |record| record.topology().doublings),
         host: HostSettings {

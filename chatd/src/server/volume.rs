@@ -37,13 +37,15 @@ pub(super) fn log_options(settings: &Settings, shards: u16) -> Result<Options> {
 /// The limits of merges. By default a merge needs at most a 64th of the volume as free space.
 pub(super) fn compaction_limits(settings: &Settings) -> Result<compaction::Limits> {
     let volume_bytes = volume_bytes(settings, file_system_bytes(settings)?)?;
+    let usual = compaction::Limits::default();
     Ok(compaction::Limits {
         max_run_bytes: settings
             .compaction
             .max_run_bytes
             .unwrap_or(volume_bytes / 64),
-        bytes_per_second: settings.compaction.bytes_per_second,
-        ..compaction::Limits::default()
+        bytes_per_second: (settings.compaction.bytes_per_second)
+            .unwrap_or(usual.bytes_per_second * u64::from(super::threads::background(settings))),
+        ..usual
     })
 }
 

@@ -360,7 +360,7 @@ settings! {{
         /// The memory request of the pod. Without a memory limit, the caches are sized from it. It never
         /// causes a refusal. 0 is none.
         memory_request_bytes: u64 = "0", "bytes", range(0, 1_000_000_000_000_000);
-        /// Send and receive buffers of the UDP socket. The node warns if the kernel caps them.
+        /// Send and receive buffers of each UDP socket, of which an address has one per core and at most 8. The node warns if the kernel caps them.
         udp_buffer_bytes: usize = "4194304", "bytes", range(65_536, 1_073_741_824);
         /// Maximum unsent data for one client. Beyond it the client is closed as SLOW_CONSUMER.
         outbound_session_bytes: usize = "8388608", "bytes", range(262_144, 1_000_000_000);
@@ -500,8 +500,9 @@ settings! {{
 
     /// The background merging of segments.
     compaction Compaction {
-        /// Pace of this node's merges. 0 pauses them, and then retention frees no disk space.
-        bytes_per_second: u64 = "67108864", "bytes", range(0, 1_000_000_000_000);
+        /// Pace of this node's merges. 0 pauses them, and then retention frees no disk space. Unset: 64 MiB for each
+        /// compaction thread.
+        bytes_per_second: Option<u64> = "", "bytes", range(0, 1_000_000_000_000);
         /// Maximum size of the output of a merge that this node plans. Unset: a 64th of the
         /// volume.
         max_run_bytes: Option<u64> = "", "bytes", range(1_048_576, 1_000_000_000_000);

@@ -1,9 +1,9 @@
-//! The flush thread. It passes jobs to [`chat_node::flusher`], and delivers the results to the WAL
-//! thread and the shard threads. A second one runs the jobs of snapshot transfers.
+//! A flush thread. It passes jobs to [`chat_node::flusher`], and delivers the results to the WAL
+//! thread and the shard threads. A further one runs the jobs of snapshot transfers.
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
@@ -25,14 +25,14 @@ use crate::base::{clock, watchdog};
 const FREE_BYTES: u64 = 64 << 20;
 const FREE_INTERVAL_MS: u64 = 50;
 
-/// The state of the flush thread.
+/// The state of a flush thread.
 pub(super) struct FlushThread {
     pub(super) queue: Receiver<ToFlusher>,
     log: Sender<ToLog>,
     shared: Arc<Shared>,
     flusher: Flusher,
     /// `None` on the thread for snapshot transfers.
-    losses: Option<Losses>,
+    losses: Option<Arc<Mutex<Losses>>>,
     outputs: Vec<FromFlusher>,
     /// The large runs that are being unlinked, oldest first.
     retired: VecDeque<Retired>,
@@ -44,7 +44,7 @@ impl FlushThread {
         queue: Receiver<ToFlusher>,
         log: Sender<ToLog>,
         shared: Arc<Shared>,
-        losses: Option<Losses>,
+        losses: Option<Arc<Mutex<Losses>>>,
     ) -> Self {
         Self {
             queue,
@@ -131,10 +131,11 @@ impl FlushThread {
         }
     }
 
-    fn renewed(&mut self, shard: ShardId) {
-        let Some(losses) = &mut self.losses else {
+    fn renewed(&self, shard: ShardId) {
+        let Some(losses) = &self.losses else {
             return;
         };
+        let mut losses = losses.lock().unwrap_or_else(PoisonError::into_inner);
         for (shard, settled) in losses.renewed(shard) {
             match settled {
                 Ok(()) => tracing::warn!(

@@ -1,4 +1,4 @@
-//! The compaction thread: it steps the node's [`Merger`] at the configured pace.
+//! A compaction thread: it steps one of the node's [`Merger`]s at the configured pace.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -15,7 +15,7 @@ use super::shared::Shared;
 use super::{flusher, priority};
 use crate::base::{clock, watchdog};
 
-/// The state of the compaction thread.
+/// The state of a compaction thread.
 pub(super) struct MergeThread {
     pub(super) queue: Receiver<Merge>,
     pub(super) merger: Merger,

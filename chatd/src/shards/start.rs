@@ -14,7 +14,9 @@ use std::{
 use arc_swap::ArcSwap;
 use chat_admin::DownShard;
 use chat_node::{
-    message::ToLog,
+    generation_bump::Losses,
+    merger::Merger,
+    message::{Merge, ToFlusher, ToLog},
     peers::Peers,
     preparer::Prepare,
     reader::Read,
@@ -46,6 +48,9 @@ use crate::telemetry::metrics::Metrics;
 pub struct Config {
     /// The storage and shard configuration.
     pub node: startup::Config,
+    /// The number of flush threads, and of compaction threads. Each serves the same shard threads at all times, which
+    /// keeps the jobs of a shard in order.
+    pub background_threads: u16,
     /// How fast the node verifies its segments. 0 turns the scrub off.
     pub scrub_bytes_per_second: u64,
     /// A file that receives the size of each WAL write, one per line.
@@ -64,11 +69,9 @@ pub struct Join {
     log: Sender<ToLog>,
     shard_threads: Vec<JoinHandle<()>>,
     log_thread: JoinHandle<()>,
-    flush_thread: JoinHandle<()>,
-    transfer_thread: JoinHandle<()>,
-    merge_thread: JoinHandle<()>,
     pool_thread: JoinHandle<()>,
-    reader_threads: Vec<JoinHandle<()>>,
+    /// The threads that exit with the last shard thread.
+    helpers: Vec<JoinHandle<()>>,
 }
 
 impl Shards {
@@ -104,9 +107,9 @@ impl Shards {
             threads,
             log_thread,
             log,
-            flusher,
+            flushers,
             transfers,
-            merger,
+            mergers,
             pool_queue,
             readers_queue,
             searchers_queue,
@@ -119,18 +122,19 @@ impl Shards {
         let threads: Vec<_> = threads.into_iter().map(Mutex::new).map(Arc::new).collect();
         let lent: Vec<_> = threads.iter().map(Arc::downgrade).collect();
         let log_thread = shared.spawn(Role::Log, Arc::default(), move || log_thread.run(&lent))?;
-        let flush_thread = shared.spawn(Role::Flush, Arc::default(), move || flusher.run())?;
-        let transfer_thread = shared.spawn(Role::Transfer, Arc::default(), || {
+        let mut helpers = readers::start(&readers_queue, &searchers_queue, threads.len(), &shared)?;
+        helpers.push(shared.spawn(Role::Transfer, Arc::default(), || {
             priority::lower(priority::TRANSFER);
             transfers.run();
-        })?;
-        let merge_thread = shared.spawn(Role::Merge, Arc::default(), move || merger.run())?;
+        })?);
+        for (at, (flusher, merger)) in (0..).zip(flushers.into_iter().zip(mergers)) {
+            helpers.push(shared.spawn(Role::Flush(at), Arc::default(), move || flusher.run())?);
+            helpers.push(shared.spawn(Role::Merge(at), Arc::default(), move || merger.run())?);
+        }
         let pool_log = log.clone();
         let pool_shared = Arc::clone(&shared);
         let prepare = move || commit::prepare_files(&pool_queue, &pool_log, &pool_shared);
         let pool_thread = shared.spawn(Role::Pool, Arc::default(), prepare)?;
-        let reader_threads =
-            readers::start(&readers_queue, &searchers_queue, threads.len(), &shared)?;
         let shard_threads = threads
             .into_iter()
             .zip(trails)
@@ -146,11 +150,8 @@ impl Shards {
             log,
             shard_threads,
             log_thread,
-            flush_thread,
-            transfer_thread,
-            merge_thread,
             pool_thread,
-            reader_threads,
+            helpers,
         };
         Ok((shards, join))
     }
@@ -162,9 +163,9 @@ pub(super) struct Parts {
     pub(super) threads: Vec<Thread>,
     pub(super) log_thread: LogThread,
     pub(super) log: Sender<ToLog>,
-    pub(super) flusher: FlushThread,
+    pub(super) flushers: Vec<FlushThread>,
     pub(super) transfers: FlushThread,
-    pub(super) merger: MergeThread,
+    pub(super) mergers: Vec<MergeThread>,
     pub(super) pool_queue: Receiver<Prepare>,
     pub(super) readers_queue: Receiver<Read>,
     pub(super) searchers_queue: Receiver<Read>,
@@ -183,6 +184,7 @@ impl Parts {
     ) -> Result<Self, StartError> {
         let Config {
             node: mut config,
+            background_threads,
             scrub_bytes_per_second,
             trace_log_writes,
             max_queued_bytes,
@@ -233,29 +235,42 @@ impl Parts {
         // Droppable messages fill at most half of a queue. In inline mode the WAL thread would
         // otherwise wait for itself, or for a flush.
         let (log_sender, log_queue) = bounded(2 * bounds.log);
-        let (flusher, flusher_queue) = bounded(2 * bounds.flusher);
         let (transfers, transfer_queue) = bounded(2 * bounds.flusher);
-        let (merger, merger_queue) = bounded(bounds.merger);
+        let Background {
+            senders,
+            flushers,
+            mergers,
+        } = Background::new(
+            background_threads,
+            node.losses,
+            &node.merger,
+            &log_sender,
+            &shared,
+        );
         let (pool, pool_queue) = bounded(bounds.preparer);
         let (readers, readers_queue) = bounded(bounds.readers);
         let (searchers, searchers_queue) = bounded(bounds.readers);
         // Only the shard threads keep senders, so the flush and reader threads exit with the last of them.
         let threads = receivers.into_iter().zip(node.workers).enumerate();
-        let threads = threads.map(|(index, (queue, worker))| Thread {
-            index,
-            worker,
-            queue,
-            log: log_sender.clone(),
-            flusher: flusher.clone(),
-            transfers: transfers.clone(),
-            merger: merger.clone(),
-            readers: readers.clone(),
-            searchers: searchers.clone(),
-            shared: Arc::clone(&shared),
-            outputs: Vec::new(),
-            counted: Counters::default(),
-            stop_ms: None,
-        });
+        let threads = threads.zip(senders.iter().cycle());
+        let threads = threads.map(
+            |((index, (queue, worker)), (flush_role, flusher, merger))| Thread {
+                index,
+                worker,
+                queue,
+                log: log_sender.clone(),
+                flusher: flusher.clone(),
+                flush_role: *flush_role,
+                transfers: transfers.clone(),
+                merger: merger.clone(),
+                readers: readers.clone(),
+                searchers: searchers.clone(),
+                shared: Arc::clone(&shared),
+                outputs: Vec::new(),
+                counted: Counters::default(),
+                stop_ms: None,
+            },
+        );
         let threads = threads.collect();
         let log_thread = LogThread::new(node.log, log_queue, pool, Arc::clone(&shared), trace);
         Ok(Self {
@@ -263,23 +278,52 @@ impl Parts {
             threads,
             log_thread,
             log: log_sender.clone(),
-            merger: MergeThread {
-                queue: merger_queue,
-                merger: node.merger,
-                log: log_sender.clone(),
-                shared: Arc::clone(&shared),
-            },
-            transfers: FlushThread::new(
-                transfer_queue,
-                log_sender.clone(),
-                Arc::clone(&shared),
-                None,
-            ),
-            flusher: FlushThread::new(flusher_queue, log_sender, shared, Some(node.losses)),
+            mergers,
+            flushers,
+            transfers: FlushThread::new(transfer_queue, log_sender, shared, None),
             pool_queue,
             readers_queue,
             searchers_queue,
         })
+    }
+}
+
+/// The flush and compaction threads, and the senders of each pair.
+#[derive(Default)]
+struct Background {
+    senders: Vec<(Role, Sender<ToFlusher>, Sender<Merge>)>,
+    flushers: Vec<FlushThread>,
+    mergers: Vec<MergeThread>,
+}
+
+impl Background {
+    fn new(
+        count: u16,
+        losses: Losses,
+        merger: &Merger,
+        log: &Sender<ToLog>,
+        shared: &Arc<Shared>,
+    ) -> Self {
+        let (losses, mut all) = (Arc::new(Mutex::new(losses)), Self::default());
+        for at in 0..count {
+            let (flushes, queue) = bounded(2 * shared.bounds.flusher);
+            let losses = Some(Arc::clone(&losses));
+            all.flushers.push(FlushThread::new(
+                queue,
+                log.clone(),
+                Arc::clone(shared),
+                losses,
+            ));
+            let (merges, queue) = bounded(shared.bounds.merger);
+            all.mergers.push(MergeThread {
+                queue,
+                merger: merger.sibling(),
+                log: log.clone(),
+                shared: Arc::clone(shared),
+            });
+            all.senders.push((Role::Flush(at), flushes, merges));
+        }
+        all
     }
 }
 
@@ -307,12 +351,7 @@ impl Join {
         self.shared.skips_flushes.store(true, Ordering::Release);
         // The flush and reader threads exit when their last sender is dropped, and the pool thread
         // exits with the WAL thread.
-        join(self.flush_thread);
-        join(self.transfer_thread);
-        join(self.merge_thread);
-        for thread in self.reader_threads {
-            join(thread);
-        }
+        self.helpers.into_iter().for_each(join);
         self.shared.send_to_log(&self.log, ToLog::Stop);
         drop(self.log);
         join(self.log_thread);

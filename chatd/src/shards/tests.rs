@@ -106,6 +106,7 @@ fn config(storage: Arc<dyn Storage>, flush_bytes: u64) -> Config {
             initial_voters: None,
             has_voted: false,
         },
+        background_threads: 2,
         scrub_bytes_per_second: 0,
         trace_log_writes: None,
         max_queued_bytes: usize::MAX,

@@ -46,6 +46,8 @@ pub(super) struct Thread {
     pub(super) log: Sender<ToLog>,
     pub(super) flusher: Sender<ToFlusher>,
     pub(super) transfers: Sender<ToFlusher>,
+    /// The thread that reads `flusher`.
+    pub(super) flush_role: Role,
     pub(super) merger: Sender<Merge>,
     pub(super) readers: Sender<Read>,
     pub(super) searchers: Sender<Read>,
@@ -268,7 +270,7 @@ impl Thread {
                     let (queue, role) = if to.is_transfer() {
                         (&self.transfers, Role::Transfer)
                     } else {
-                        (&self.flusher, Role::Flush)
+                        (&self.flusher, self.flush_role)
                     };
                     // If the queue is full or closed, the memtable is freed on this thread, and a
                     // peer requests its piece again.

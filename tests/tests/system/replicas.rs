@@ -122,7 +122,9 @@ async fn replicas_are_equal_after_a_kill_and_a_diverged_one_is_found() -> anyhow
         shards.len() == 9 && shards.iter().all(|shard| shard["verdict"] == "missing"),
         "{shards:?}"
     );
-    nodes[2].restart()?;
+    // With several flush and compaction threads it must write the same segments.
+    nodes[2].launch_with(&["shards.threads=8"])?;
+    nodes[2].wait_ready(TIMEOUT)?;
     load(&alice, &people, 8).await?;
     wait_for_all(&nodes, "flushed")?;
     let (code, shards, error) = audit(&nodes[1])?;

@@ -81,7 +81,7 @@ fn what_a_beacon_says_can_be_read() {
         Doing::Sends(Role::Shards(0)),
         Doing::Sends(Role::Shards(255)),
         Doing::Sends(Role::Log),
-        Doing::Sends(Role::Flush),
+        Doing::Sends(Role::Flush(1)),
         Doing::Sends(Role::Pool),
         Doing::Sends(Role::Reader(3)),
     ] {
@@ -105,7 +105,7 @@ fn a_thread_with_work_that_stood_still_for_a_minute_is_stuck() {
 #[test]
 fn a_thread_without_work_is_not_stuck_however_long_it_waits() {
     let (watchdog, _ends) = watch();
-    let thread = Puppet::new(&watchdog, Role::Flush);
+    let thread = Puppet::new(&watchdog, Role::Flush(1));
     thread.report(Doing::Waits);
     assert_eq!(after_a_minute(&watchdog), []);
     watchdog.ask_to_end();
@@ -132,9 +132,9 @@ fn a_thread_in_a_disk_call_is_not_stuck_however_slow_the_disk_is() {
 fn threads_behind_one_that_waits_for_the_disk_are_not_stuck() {
     let (watchdog, _ends) = watch();
     let shards = Puppet::new(&watchdog, Role::Shards(0));
-    let flush = Puppet::new(&watchdog, Role::Flush);
+    let flush = Puppet::new(&watchdog, Role::Flush(1));
     let log = Puppet::new(&watchdog, Role::Log);
-    shards.report(Doing::Sends(Role::Flush));
+    shards.report(Doing::Sends(Role::Flush(1)));
     flush.report(Doing::Sends(Role::Log));
     log.report(Doing::Disk);
     assert_eq!(after_a_minute(&watchdog), []);
@@ -242,11 +242,11 @@ fn the_text_of_a_panic_that_quotes_somebody_is_not_told() {
 #[test]
 fn a_thread_that_returns_unasked_ends_the_node_and_one_that_was_asked_does_not() {
     let (watchdog, ends) = watch();
-    let mut flush = Puppet::new(&watchdog, Role::Flush);
+    let mut flush = Puppet::new(&watchdog, Role::Flush(1));
     assert!(!flush.ends());
     let ended = ends.recv().unwrap();
-    assert_eq!((ended.role, ended.at), (Role::Flush, None));
-    assert_eq!(watchdog.look(0), [Fault::Ended(Role::Flush)]);
+    assert_eq!((ended.role, ended.at), (Role::Flush(1), None));
+    assert_eq!(watchdog.look(0), [Fault::Ended(Role::Flush(1))]);
     let mut pool = Puppet::new(&watchdog, Role::Pool);
     watchdog.ask_to_end();
     assert!(!pool.ends());

@@ -45,7 +45,7 @@ fn targets(shards: u16) -> impl Iterator<Item = u16> {
 }
 
 fn refusal(settings: &Settings, log: &Options, count: u16) -> Option<String> {
-    Some(if settings.compaction.bytes_per_second == 0 {
+    Some(if settings.compaction.bytes_per_second == Some(0) {
         "`compaction.bytes_per_second` is 0, which pauses trimming: raise it".to_owned()
     } else if let Err(error) = memory::check_split(settings, count) {
         error.to_string()

@@ -104,6 +104,7 @@ fn parts_of(node: startup::Config) -> (Parts, Arc<Sessions>) {
     let id = node.host.node;
     let config = Config {
         node,
+        background_threads: 1,
         scrub_bytes_per_second: 0,
         trace_log_writes: None,
         max_queued_bytes: MAX_QUEUED_BYTES,
@@ -172,9 +173,9 @@ impl Stepped {
             threads,
             log_thread,
             log,
-            flusher,
+            flushers,
             transfers: _,
-            merger: _,
+            mergers: _,
             pool_queue,
             readers_queue,
             searchers_queue: _,
@@ -196,6 +197,7 @@ impl Stepped {
         {
             log.send(ToLog::Prepared(job.run())).unwrap();
         }
+        let flusher = &mut flushers[0];
         let asked = self.flushes.then(|| flusher.queue.try_recv().ok());
         assert!(flusher.step(self.now.mono_ms, asked.flatten()));
         while let Ok(warm) = readers_queue.try_recv() {

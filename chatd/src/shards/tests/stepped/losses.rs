@@ -122,7 +122,7 @@ fn what_is_flushed_of_a_shard_that_is_damaged_meanwhile_does_not_end_the_node() 
     node.want_flush(bobs);
     node.flushes = false;
     node.run(10);
-    let flush = node.parts.flusher.queue.try_recv().unwrap();
+    let flush = node.parts.flushers[0].queue.try_recv().unwrap();
     node.flushes = true;
     let reason = "a block of it is damaged".to_owned();
     let to = ToThread::Work(ToWorker::Host(ToHost::CannotFlush {
@@ -136,7 +136,7 @@ fn what_is_flushed_of_a_shard_that_is_damaged_meanwhile_does_not_end_the_node() 
         node.accepted(&ann, &other, 1_000 * (number + 1), 30_000);
     }
     let now_ms = node.now.mono_ms;
-    assert!(node.parts.flusher.step(now_ms, Some(flush)));
+    assert!(node.parts.flushers[0].step(now_ms, Some(flush)));
     node.run(100);
     assert_eq!(
         flushed(&node, bobs),
@@ -173,11 +173,11 @@ fn the_note_of_a_loss_goes_when_what_it_asks_for_is_durable() {
     // The log's disk takes its time.
     for _ in 0..100 {
         let Parts {
-            threads, flusher, ..
+            threads, flushers, ..
         } = &mut node.parts;
         threads.iter_mut().for_each(|thread| thread.step(node.now));
-        let asked = flusher.queue.try_recv().ok();
-        assert!(flusher.step(node.now.mono_ms, asked));
+        let asked = flushers[0].queue.try_recv().ok();
+        assert!(flushers[0].step(node.now.mono_ms, asked));
     }
     assert_eq!(pending(&node.disk).unwrap(), [bobs.0]);
     node.until("the loss is told", |node| {
@@ -422,7 +422,7 @@ fn the_note_of_a_loss_waits_for_the_new_incarnation() {
     for turn in 0..5_000 {
         let Parts {
             threads,
-            flusher,
+            flushers,
             log_thread,
             ..
         } = &mut node.parts;
@@ -437,8 +437,8 @@ fn the_note_of_a_loss_waits_for_the_new_incarnation() {
             }
             thread.step(node.now);
         }
-        let asked = flusher.queue.try_recv().ok();
-        assert!(flusher.step(node.now.mono_ms, asked));
+        let asked = flushers[0].queue.try_recv().ok();
+        assert!(flushers[0].step(node.now.mono_ms, asked));
         if pending(&node.disk).unwrap().is_empty() {
             break;
         }

@@ -61,6 +61,7 @@ fn start(disk: &SimulatedDisk) -> Stepped {
     disk.kill();
     let config = Config {
         node: config_of(disk, options(BUDGET_FILES), 16 << 20),
+        background_threads: 1,
         scrub_bytes_per_second: BYTES_PER_SECOND,
         trace_log_writes: None,
         max_queued_bytes: usize::MAX,
