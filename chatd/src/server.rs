@@ -315,12 +315,11 @@ async fn await_membership(
 
 /// Binds the client sockets. QUIC is bound only if there is a certificate.
 fn bind(settings: &Settings, workers: usize, quic: bool) -> Result<Vec<Bound>> {
-    let udp_buffer_bytes = quic.then_some(settings.edge.udp_buffer_bytes);
-    Ok(listeners::bind_all(
-        &settings.listen,
-        workers,
-        udp_buffer_bytes,
-    )?)
+    let udp = quic.then(|| listeners::Udp {
+        sockets: threads::quic_endpoints(settings, workers),
+        buffer_bytes: settings.edge.udp_buffer_bytes,
+    });
+    Ok(listeners::bind_all(&settings.listen, workers, udp)?)
 }
 
 /// Starts load shedding, and returns where the server API reports its load.

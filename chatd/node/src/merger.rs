@@ -1,5 +1,5 @@
 //! Executes merges at a set pace. The first merge of each [`Lane`] runs, and the two take turns. The mergers of
-//! one node share the pace and the free disk space.
+//! one node share the free disk space, and may share the pace.
 //!
 //! A merge advances in small steps. Whoever drives the merger calls [`Merger::step`] at
 //! [`Merger::deadline_ms`], so it can stop between any two of them.
@@ -32,20 +32,15 @@ pub struct Merger {
     queues: [Queue; 2],
     /// The lane that took the last step.
     last: Lane,
-    budget: Arc<Budget>,
+    /// The time up to which the pace is spent, in microseconds so that small steps add up.
+    spent_us: Arc<AtomicU64>,
+    /// The size of the inputs of the node's merges that have begun, and of this merger's.
+    running_bytes: Arc<AtomicU64>,
+    own_bytes: u64,
     /// The time of this merger's next step.
     next_us: u64,
     /// The lack of space has been logged, and no merge has finished since.
     has_warned: bool,
-}
-
-/// What all mergers of a node have used.
-#[derive(Default)]
-struct Budget {
-    /// The time up to which the pace is spent, in microseconds so that small steps add up.
-    spent_us: AtomicU64,
-    /// The size of the inputs of the merges that have begun.
-    running_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -67,7 +62,9 @@ impl Merger {
             bytes_per_second,
             queues: Default::default(),
             last: Lane::Large,
-            budget: Arc::default(),
+            spent_us: Arc::default(),
+            running_bytes: Arc::default(),
+            own_bytes: 0,
             next_us: 0,
             has_warned: false,
         }
@@ -75,9 +72,14 @@ impl Merger {
 
     /// A further merger of the same node.
     #[must_use]
-    pub fn sibling(&self) -> Self {
+    pub fn sibling(&self, shares_pace: bool) -> Self {
         Self {
-            budget: Arc::clone(&self.budget),
+            spent_us: if shares_pace {
+                Arc::clone(&self.spent_us)
+            } else {
+                Arc::default()
+            },
+            running_bytes: Arc::clone(&self.running_bytes),
             ..Self::new(
                 Arc::clone(&self.storage),
                 self.reserve_bytes,
@@ -127,7 +129,7 @@ impl Merger {
         let may_start = has_begun || self.reserve(input_bytes, frees_space);
         let stepped = may_start.then(|| job.step());
         if !matches!(stepped, None | Some(Ok(MergeStep::More { .. }))) {
-            self.budget.running_bytes.fetch_sub(input_bytes, Relaxed);
+            self.release(input_bytes);
         }
         let outcome = match stepped {
             Some(Ok(MergeStep::More { job, bytes })) => {
@@ -168,19 +170,28 @@ impl Merger {
     /// Delays the next step until the pace has covered these bytes, and those that any merger has charged before.
     fn charge(&mut self, now_ms: u64, bytes: u64) {
         let took_us = bytes * 1_000_000 / self.bytes_per_second.max(1);
-        self.budget.spent_us.fetch_max(now_ms * 1_000, Relaxed);
-        self.next_us = self.budget.spent_us.fetch_add(took_us, Relaxed) + took_us;
+        self.spent_us.fetch_max(now_ms * 1_000, Relaxed);
+        self.next_us = self.spent_us.fetch_add(took_us, Relaxed) + took_us;
     }
 
-    /// Counts a merge as begun, if it frees space or the disk has space for it beside those that are running.
-    fn reserve(&self, input_bytes: u64, frees_space: bool) -> bool {
-        let running = self.budget.running_bytes.fetch_add(input_bytes, Relaxed);
-        let needed = (input_bytes + running).saturating_add(self.reserve_bytes);
-        let fits = frees_space || self.storage.free_bytes().is_ok_and(|free| free >= needed);
+    /// Counts a merge as begun, if the disk has space for it beside those that are running. One that frees space may
+    /// use the reserve, and needs no space at all while no other merger could take it.
+    fn reserve(&mut self, input_bytes: u64, frees_space: bool) -> bool {
+        let running = self.running_bytes.fetch_add(input_bytes, Relaxed);
+        let reserve_bytes = if frees_space { 0 } else { self.reserve_bytes };
+        let needed = (input_bytes + running).saturating_add(reserve_bytes);
+        let fits = frees_space && running == self.own_bytes
+            || self.storage.free_bytes().is_ok_and(|free| free >= needed);
+        self.own_bytes += input_bytes;
         if !fits {
-            self.budget.running_bytes.fetch_sub(input_bytes, Relaxed);
+            self.release(input_bytes);
         }
         fits
+    }
+
+    fn release(&mut self, input_bytes: u64) {
+        self.own_bytes -= input_bytes;
+        self.running_bytes.fetch_sub(input_bytes, Relaxed);
     }
 }
 
@@ -245,10 +256,13 @@ mod tests {
         let disk = SimulatedDisk::new();
         let shards = [1, 2].map(|it| shard_with_one_run(&disk, it, 200_000));
         let mut first = Merger::new(Arc::new(disk.clone()), RESERVE_BYTES, 1 << 20);
-        let (mut second, mut out) = (first.sibling(), Vec::new());
+        let (mut second, mut out) = (first.sibling(true), Vec::new());
         let for_both = RESERVE_BYTES + 2 * shards[0].runs()[0].bytes;
         first.take(merge(&shards[0], Lane::Small));
         first.step(0, &mut out);
+        // Beside another merger, even a merge that frees space needs some.
+        disk.set_capacity(Some(disk.used() + for_both - RESERVE_BYTES - 1));
+        assert!(!second.reserve(shards[1].runs()[0].bytes, true));
         for (free_bytes, fits) in [(for_both - 1, false), (for_both, true)] {
             disk.set_capacity(Some(disk.used() + free_bytes));
             second.take(merge(&shards[1], Lane::Small));
@@ -257,12 +271,15 @@ mod tests {
         }
         let deadlines = [&first, &second].map(|it| it.deadline_ms().unwrap() / 1_000);
         assert_eq!(deadlines, [1, 2]);
+        let mut independent = first.sibling(false);
+        independent.charge(0, 1 << 20);
+        assert_eq!(independent.next_us, 1_000_000);
         for merger in [&mut first, &mut second] {
             while let Some(due_ms) = merger.deadline_ms() {
                 merger.step(due_ms, &mut out);
             }
         }
-        assert_eq!(first.budget.running_bytes.load(Relaxed), 0);
+        assert_eq!(first.running_bytes.load(Relaxed), 0);
     }
 
     #[test]

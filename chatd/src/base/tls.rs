@@ -232,7 +232,7 @@ fn read_with_secret(files: &Files) -> Result<(CertifiedKey, [u8; 32]), TlsError>
     let chain = certificates(&files.certificate)?;
     let key = pem::private_key(&bytes(&files.key)?);
     let key = key.map_err(|error| file_error(&files.key, error))?;
-    let secret = tickets::secret(key.secret_der());
+    let secret = tickets::secret(key.secret_der(), &chain[0]);
     pair::join(chain, key)
         .map(|it| (it, secret))
         .map_err(|error| TlsError::Pair {

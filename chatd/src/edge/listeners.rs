@@ -79,12 +79,18 @@ pub(crate) struct Bound {
     udp: Vec<UdpSocket>,
 }
 
-/// Binds each address for WebSocket, with one TCP socket for each acceptor, and likewise for QUIC if a
-/// buffer size is given.
+/// The UDP sockets of one address.
+#[derive(Clone, Copy)]
+pub(crate) struct Udp {
+    pub sockets: u8,
+    pub buffer_bytes: usize,
+}
+
+/// Binds each address for WebSocket, with one TCP socket for each acceptor, and for QUIC if `udp` is given.
 pub(crate) fn bind_all(
     addresses: &[SocketAddr],
     acceptors: usize,
-    udp_buffer_bytes: Option<usize>,
+    udp: Option<Udp>,
 ) -> Result<Vec<Bound>, BindError> {
     let mut all = Vec::new();
     for (at, address) in addresses.iter().enumerate() {
@@ -101,7 +107,7 @@ pub(crate) fn bind_all(
             .iter()
             .filter(shares_port)
             .any(SocketAddr::is_ipv4);
-        all.push(bind(*address, only_v6, acceptors, udp_buffer_bytes)?);
+        all.push(bind(*address, only_v6, acceptors, udp)?);
     }
     Ok(all)
 }
@@ -110,7 +116,7 @@ fn bind(
     address: SocketAddr,
     only_v6: bool,
     acceptors: usize,
-    udp_buffer_bytes: Option<usize>,
+    udp: Option<Udp>,
 ) -> Result<Bound, BindError> {
     const SETTING: &str = "listen";
     let failed = |transport, error: io::Error| bind_error(address, transport, SETTING, error);
@@ -123,10 +129,8 @@ fn bind(
         .map(|_| tcp_socket(at, only_v6, true))
         .collect::<Result<_, _>>()
         .map_err(|error| failed("TCP", error))?;
-    let udp = udp_buffer_bytes
-        .map_or(Ok(Vec::new()), |bytes| {
-            udp_sockets(at, only_v6, acceptors, bytes)
-        })
+    let udp = udp
+        .map_or(Ok(Vec::new()), |it| udp_sockets(at, only_v6, it))
         .map_err(|error| failed("UDP", error))?;
     Ok(Bound {
         address: at,
@@ -188,12 +192,11 @@ pub(crate) fn tcp_socket(
 }
 
 /// Binds several sockets if the kernel can steer packets by their connection, and otherwise one.
-fn udp_sockets(
-    address: SocketAddr,
-    only_v6: bool,
-    wanted: usize,
-    buffer_bytes: usize,
-) -> io::Result<Vec<UdpSocket>> {
+fn udp_sockets(address: SocketAddr, only_v6: bool, udp: Udp) -> io::Result<Vec<UdpSocket>> {
+    let Udp {
+        sockets: count,
+        buffer_bytes,
+    } = udp;
     let open = |is_shared| {
         let socket = socket(address, only_v6, Type::DGRAM, Protocol::UDP)?;
         socket.set_reuse_port(is_shared)?;
@@ -205,9 +208,6 @@ fn udp_sockets(
     };
     // A socket without `SO_REUSEPORT` also checks that the port is free.
     check_buffers(&open(false)?, buffer_bytes)?;
-    let count = u8::try_from(wanted)
-        .unwrap_or(u8::MAX)
-        .min(steering::MAX_ENDPOINTS);
     if count > 1 {
         let sockets = (0..count).map(|_| open(true).map(UdpSocket::from));
         let sockets: Vec<_> = sockets.collect::<io::Result<_>>()?;
@@ -479,9 +479,14 @@ mod tests {
     use crate::edge::meter::Metered;
     use crate::edge::websocket::WebSocket;
 
+    const UDP: Udp = Udp {
+        sockets: 3,
+        buffer_bytes: 65_536,
+    };
+
     #[test]
     fn the_wildcards_of_both_families_share_a_port() {
-        let bind = |addresses: &[SocketAddr]| bind_all(addresses, 2, Some(65_536));
+        let bind = |addresses: &[SocketAddr]| bind_all(addresses, 2, Some(UDP));
         let v4 = |port| SocketAddr::from(([0; 4], port));
         let v6 = |port| SocketAddr::from(([0; 16], port));
         let Ok(port) = bind(&[v6(0)]).map(|bound| bound[0].address.port()) else {
@@ -498,7 +503,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn a_packet_from_any_address_reaches_the_socket_that_has_issued_its_id() {
         use quinn::ConnectionIdGenerator as _;
-        let free = || bind_all(&[SocketAddr::from(([127, 0, 0, 1], 0))], 3, Some(65_536)).ok();
+        let free = || bind_all(&[SocketAddr::from(([127, 0, 0, 1], 0))], 1, Some(UDP)).ok();
         // The port is chosen for TCP, so another test may have it for UDP.
         let bound = (0..10).find_map(|_| free()).unwrap().remove(0);
         assert_eq!(bound.udp.len(), 3);
@@ -507,7 +512,10 @@ mod tests {
                 .set_read_timeout(Some(Duration::from_secs(10)))
                 .unwrap();
             for header in [&[0x40][..], &[0xc0, 0, 0, 0, 1, 8]].repeat(8) {
-                let packet = [header, &Place { index, count: 3 }.generate_cid()[..]].concat();
+                let id = Place { index, count: 3 }.generate_cid();
+                let is_own = |index| Place { index, count: 3 }.validate(&id).is_ok();
+                assert!((0..3).filter(|it| is_own(*it)).eq([index]));
+                let packet = [header, &id[..]].concat();
                 let (from, mut received) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 32]);
                 from.send_to(&packet, bound.address).unwrap();
                 let length = socket.recv(&mut received).unwrap();

@@ -91,16 +91,15 @@ pub(crate) fn server_config(
 /// An endpoint sends at most one reset per millisecond, so forged packets cost little. A client retransmits
 /// until it gets one.
 ///
-/// Each endpoint has its own key. With a shared one, an attacker could replay a packet to
-/// another endpoint and get the token that resets a live connection (RFC 9000, section 21.11).
+/// Each listen address has its own key. With a shared one, an attacker could replay a packet to
+/// another address and get the token that resets a live connection (RFC 9000, section 21.11).
 #[must_use]
 pub(crate) fn endpoint_config(
     secret: &[u8; 32],
     address: SocketAddr,
     place: steering::Place,
 ) -> quinn::EndpointConfig {
-    let mut config =
-        quinn::EndpointConfig::new(Arc::new(ResetKey::new(secret, address, place.index)));
+    let mut config = quinn::EndpointConfig::new(Arc::new(ResetKey::new(secret, address)));
     config
         .min_reset_interval(Duration::from_millis(1))
         .cid_generator(move || Box::new(place));
@@ -111,9 +110,8 @@ pub(crate) fn endpoint_config(
 struct ResetKey([u8; 32]);
 
 impl ResetKey {
-    fn new(secret: &[u8; 32], address: SocketAddr, endpoint: u8) -> Self {
-        let mut material = [secret, address.to_string().as_bytes()].concat();
-        material.extend((endpoint > 0).then_some(endpoint));
+    fn new(secret: &[u8; 32], address: SocketAddr) -> Self {
+        let material = [secret, address.to_string().as_bytes()].concat();
         Self(blake3::derive_key(
             "chatd 2026-11 stateless reset of QUIC",
             &material,

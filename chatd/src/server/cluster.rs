@@ -278,6 +278,7 @@ async fn start_shards(
     let config = start::Config {
         node: node_config(settings, data, record, panicked)?,
         background_threads: super::threads::background(settings),
+        shares_merge_pace: settings.compaction.bytes_per_second.is_some(),
         scrub_bytes_per_second: settings.scrub.bytes_per_second,
         trace_log_writes: settings.log.trace_writes.clone(),
         max_queued_bytes: super::memory::sizes(settings, settings.cluster.shards).queue_bytes,

@@ -43,8 +43,7 @@ pub(super) fn compaction_limits(settings: &Settings) -> Result<compaction::Limit
             .compaction
             .max_run_bytes
             .unwrap_or(volume_bytes / 64),
-        bytes_per_second: (settings.compaction.bytes_per_second)
-            .unwrap_or(usual.bytes_per_second * u64::from(super::threads::background(settings))),
+        bytes_per_second: (settings.compaction.bytes_per_second).unwrap_or(usual.bytes_per_second),
         ..usual
     })
 }

@@ -360,7 +360,7 @@ settings! {{
         /// The memory request of the pod. Without a memory limit, the caches are sized from it. It never
         /// causes a refusal. 0 is none.
         memory_request_bytes: u64 = "0", "bytes", range(0, 1_000_000_000_000_000);
-        /// Send and receive buffers of each UDP socket, of which an address has one per core and at most 8. The node warns if the kernel caps them.
+        /// Send and receive buffers of each UDP socket, of which an address has up to 8. The node warns if the kernel caps them.
         udp_buffer_bytes: usize = "4194304", "bytes", range(65_536, 1_073_741_824);
         /// Maximum unsent data for one client. Beyond it the client is closed as SLOW_CONSUMER.
         outbound_session_bytes: usize = "8388608", "bytes", range(262_144, 1_000_000_000);

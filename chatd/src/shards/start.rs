@@ -51,6 +51,8 @@ pub struct Config {
     /// The number of flush threads, and of compaction threads. Each serves the same shard threads at all times, which
     /// keeps the jobs of a shard in order.
     pub background_threads: u16,
+    /// Whether the pace of merges applies to all compaction threads together, and not to each.
+    pub shares_merge_pace: bool,
     /// How fast the node verifies its segments. 0 turns the scrub off.
     pub scrub_bytes_per_second: u64,
     /// A file that receives the size of each WAL write, one per line.
@@ -185,6 +187,7 @@ impl Parts {
         let Config {
             node: mut config,
             background_threads,
+            shares_merge_pace,
             scrub_bytes_per_second,
             trace_log_writes,
             max_queued_bytes,
@@ -241,9 +244,8 @@ impl Parts {
             flushers,
             mergers,
         } = Background::new(
-            background_threads,
+            (0..background_threads).map(|_| node.merger.sibling(shares_merge_pace)),
             node.losses,
-            &node.merger,
             &log_sender,
             &shared,
         );
@@ -298,14 +300,13 @@ struct Background {
 
 impl Background {
     fn new(
-        count: u16,
+        mergers: impl Iterator<Item = Merger>,
         losses: Losses,
-        merger: &Merger,
         log: &Sender<ToLog>,
         shared: &Arc<Shared>,
     ) -> Self {
         let (losses, mut all) = (Arc::new(Mutex::new(losses)), Self::default());
-        for at in 0..count {
+        for (at, merger) in (0..).zip(mergers) {
             let (flushes, queue) = bounded(2 * shared.bounds.flusher);
             let losses = Some(Arc::clone(&losses));
             all.flushers.push(FlushThread::new(
@@ -317,7 +318,7 @@ impl Background {
             let (merges, queue) = bounded(shared.bounds.merger);
             all.mergers.push(MergeThread {
                 queue,
-                merger: merger.sibling(),
+                merger,
                 log: log.clone(),
                 shared: Arc::clone(shared),
             });

@@ -107,6 +107,7 @@ fn config(storage: Arc<dyn Storage>, flush_bytes: u64) -> Config {
             has_voted: false,
         },
         background_threads: 2,
+        shares_merge_pace: true,
         scrub_bytes_per_second: 0,
         trace_log_writes: None,
         max_queued_bytes: usize::MAX,

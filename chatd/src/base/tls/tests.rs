@@ -38,8 +38,10 @@ fn a_new_certificate_is_taken_and_a_wrong_one_leaves_the_old() {
     assert!(error.contains("cannot be used together"), "{error}");
     assert_eq!(certificate.current.load().cert, first);
 
+    let secret = **certificate.ticket_secret.load();
     replace(&files, &other);
     assert!(certificate.reload().unwrap());
+    assert_ne!(**certificate.ticket_secret.load(), secret);
     assert_ne!(certificate.current.load().cert, first);
 }
 

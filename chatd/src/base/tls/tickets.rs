@@ -1,6 +1,6 @@
-//! Encrypts TLS session tickets, so that a session resumes after a restart and on every node with the same private key.
+//! Encrypts TLS session tickets, so that a session resumes after a restart and on every node with the same certificate.
 //!
-//! The keys of TLS 1.3 tickets derive from that private key. A resumed session has a key exchange of its own, so whoever
+//! The keys of TLS 1.3 tickets derive from its private key. A resumed session has a key exchange of its own, so whoever
 //! later learns the private key cannot read recorded traffic. A TLS 1.2 ticket holds the secret of its session's
 //! traffic, so its key is random, rotates and stays in this process.
 
@@ -27,9 +27,10 @@ pub(super) struct Tickets {
 }
 
 /// The secret from which the keys derive. Another release may encode a session differently, so it has another one.
-pub(super) fn secret(private_key: &[u8]) -> [u8; 32] {
+/// So has a renewed certificate, because a client that keeps resuming would never verify it.
+pub(super) fn secret(private_key: &[u8], leaf: &[u8]) -> [u8; 32] {
     let context = concat!("chatd ", env!("CARGO_PKG_VERSION"), " TLS session tickets");
-    blake3::derive_key(context, private_key)
+    blake3::derive_key(context, &[private_key, leaf].concat())
 }
 
 fn current_period() -> u64 {

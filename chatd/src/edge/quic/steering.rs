@@ -5,8 +5,6 @@
 
 use std::{io, net::UdpSocket, time::Duration};
 
-/// The most endpoints of one address.
-pub(crate) const MAX_ENDPOINTS: u8 = 8;
 const ID_BYTES: usize = 8;
 
 /// The place of an endpoint among those of its address, in the order in which their sockets were bound.
@@ -21,11 +19,17 @@ pub(crate) struct Place {
 impl quinn::ConnectionIdGenerator for Place {
     fn generate_cid(&mut self) -> quinn::ConnectionId {
         loop {
-            let id: [u8; ID_BYTES] = rand::random();
-            if id[0] % self.count == self.index {
-                return quinn::ConnectionId::new(&id);
+            let id = quinn::ConnectionId::new(&rand::random::<[u8; ID_BYTES]>());
+            if self.validate(&id).is_ok() {
+                return id;
             }
         }
+    }
+
+    /// The kernel steers a batch of datagrams by its first one. A reset for the others would end live connections.
+    fn validate(&self, id: &quinn::ConnectionId) -> Result<(), quinn_proto::InvalidCid> {
+        let is_own = id.first().is_some_and(|it| it % self.count == self.index);
+        is_own.then_some(()).ok_or(quinn_proto::InvalidCid)
     }
 
     fn cid_len(&self) -> usize {

@@ -57,10 +57,8 @@ fn a_promised_length_allocates_nothing_before_it_comes() {
 }
 
 #[test]
-fn a_reset_key_survives_a_restart_and_belongs_to_one_endpoint() {
-    let key = |address: &str| ResetKey::new(&[7; 32], address.parse().unwrap(), 0).0;
-    let second = ResetKey::new(&[7; 32], "127.0.0.1:7443".parse().unwrap(), 1);
-    assert_ne!(key("127.0.0.1:7443"), second.0);
+fn a_reset_key_survives_a_restart_and_belongs_to_one_address() {
+    let key = |address: &str| ResetKey::new(&[7; 32], address.parse().unwrap()).0;
     assert_eq!(key("127.0.0.1:7443"), key("127.0.0.1:7443"));
     assert_ne!(key("127.0.0.1:7443"), key("127.0.0.2:7443"));
     assert_ne!(key("127.0.0.1:7443"), key("127.0.0.1:7444"));

@@ -105,6 +105,7 @@ fn parts_of(node: startup::Config) -> (Parts, Arc<Sessions>) {
     let config = Config {
         node,
         background_threads: 1,
+        shares_merge_pace: true,
         scrub_bytes_per_second: 0,
         trace_log_writes: None,
         max_queued_bytes: MAX_QUEUED_BYTES,

@@ -62,6 +62,7 @@ fn start(disk: &SimulatedDisk) -> Stepped {
     let config = Config {
         node: config_of(disk, options(BUDGET_FILES), 16 << 20),
         background_threads: 1,
+        shares_merge_pace: true,
         scrub_bytes_per_second: BYTES_PER_SECOND,
         trace_log_writes: None,
         max_queued_bytes: usize::MAX,
