@@ -143,6 +143,8 @@ impl Merger {
                 self.charge(now_ms, if has_begun { 0 } else { merged.bytes() });
                 MergeOutcome::Written(Box::new(merged))
             }
+            // It only waits for the merges of other threads.
+            None if frees_space => MergeOutcome::NoSpace,
             None | Some(Err(MergeError::DiskFull { .. })) => {
                 if frees_space {
                     out.push(FromFlusher::Log(ToLog::ReleaseBallast));
@@ -262,7 +264,19 @@ mod tests {
         first.step(0, &mut out);
         // Beside another merger, even a merge that frees space needs some.
         disk.set_capacity(Some(disk.used() + for_both - RESERVE_BYTES - 1));
-        assert!(!second.reserve(shards[1].runs()[0].bytes, true));
+        let mut purge = merge(&shards[1], Lane::Small);
+        if let Job::Merge { frees_space, .. } = &mut purge.job {
+            *frees_space = true;
+        }
+        second.take(purge);
+        second.step(0, &mut out);
+        assert!(matches!(
+            out[..],
+            [FromFlusher::Worker(
+                _,
+                ToWorker::Merge(.., MergeOutcome::NoSpace)
+            )]
+        ));
         for (free_bytes, fits) in [(for_both - 1, false), (for_both, true)] {
             disk.set_capacity(Some(disk.used() + free_bytes));
             second.take(merge(&shards[1], Lane::Small));
