@@ -59,7 +59,46 @@ fn keep(shared: &Shared, write: impl FnOnce(&Db<'_>) -> Result<()>) -> Result<()
     }
 }
 
+/// Stores an answer, which stays due if a change has arrived since there were `changes`.
+fn store_answer(
+    db: &Db<'_>,
+    id: u64,
+    name: &str,
+    changes: i64,
+    value: &impl Serialize,
+) -> Result<()> {
+    let is_overtaken = db.detail_changes(id, name)? > changes;
+    db.store_detail(id, name, value)?;
+    if is_overtaken {
+        db.outdate_detail(id, name)?;
+    }
+    Ok(())
+}
+
+/// Reads a page of members, and stores it unless a change has overtaken it. Returns it, and whether it is stored.
+async fn copy_members(
+    shared: &Shared,
+    link: &Link,
+    group: u64,
+    cursor: &[u8],
+) -> Result<(frame::MembersPage, bool)> {
+    let changes = shared.store.read(|db| db.detail_changes(group, GROUP))?;
+    let read = link
+        .client
+        .members(GroupId(group), cursor.to_vec().into(), PAGE);
+    let (page, mut is_stored) = (read.await?, false);
+    keep(shared, |db| {
+        if db.detail_changes(group, GROUP)? == changes {
+            db.store_members(group, &page.members, cursor.is_empty() && !page.more)?;
+            is_stored = true;
+        }
+        Ok(())
+    })?;
+    Ok((page, is_stored))
+}
+
 pub(crate) async fn read_group(shared: &Shared, link: &Link, group: u64) -> Result<GroupInfo> {
+    let changes = shared.store.read(|db| db.detail_changes(group, GROUP))?;
     let details = link.client.group_details(GroupId(group)).await?;
     let state = details.state;
     let info = GroupInfo {
@@ -82,7 +121,10 @@ pub(crate) async fn read_group(shared: &Shared, link: &Link, group: u64) -> Resu
         avatar_url: String::new(),
         ..info.clone()
     };
-    keep(shared, |db| db.store_detail(group, GROUP, &Some(copy))).map(|()| info)
+    keep(shared, |db| {
+        store_answer(db, group, GROUP, changes, &Some(copy))
+    })
+    .map(|()| info)
 }
 
 pub(crate) fn recall_group(db: &Db<'_>, group: u64) -> Result<Option<GroupInfo>> {
@@ -103,13 +145,7 @@ async fn ask_members(
     group: u64,
     cursor: &[u8],
 ) -> Result<MemberPage> {
-    let page = link
-        .client
-        .members(GroupId(group), cursor.to_vec().into(), PAGE)
-        .await?;
-    keep(shared, |db| {
-        db.store_members(group, &page.members, cursor.is_empty() && !page.more)
-    })?;
+    let (page, _) = copy_members(shared, link, group, cursor).await?;
     Ok(MemberPage {
         items: name_members(shared, link, &page.members).await?,
         next: page.more.then(|| page.next.to_vec()),
@@ -158,6 +194,9 @@ pub(crate) async fn read_pins(
     link: &Link,
     conversation: u64,
 ) -> Result<Vec<chat_client::PinnedMessage>> {
+    let changes = shared
+        .store
+        .read(|db| db.detail_changes(conversation, PINS))?;
     let pins = link.client.pins(ConversationId(conversation)).await?;
     let copy = Vec::from_iter(pins.iter().map(|it| StoredPin {
         message: it.message.event.msg_id,
@@ -171,7 +210,7 @@ pub(crate) async fn read_pins(
                 db.add_job(&Job::Reload { conversation, id })?;
             }
         }
-        db.store_detail(conversation, PINS, &copy)
+        store_answer(db, conversation, PINS, changes, &copy)
     })?;
     Ok(pins)
 }
@@ -198,14 +237,8 @@ pub(crate) async fn keep_copies(shared: &Shared) -> Result<Infallible> {
             if name == PINS {
                 return read_pins(shared, &link, id).await.map(drop);
             }
-            if lacks_members {
-                let page = link
-                    .client
-                    .members(GroupId(id), Default::default(), PAGE)
-                    .await?;
-                shared
-                    .store
-                    .write(|db| db.store_members(id, &page.members, !page.more))?;
+            if lacks_members && !copy_members(shared, &link, id, &[]).await?.1 {
+                return Ok(());
             }
             read_group(shared, &link, id).await.map(drop)
         };

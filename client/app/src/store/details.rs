@@ -46,9 +46,20 @@ impl Db<'_> {
         self.execute(sql, (conversation.cast_signed(), name, to_json(value)))
     }
 
-    pub(super) fn outdate_detail(&self, conversation: u64, name: &str) -> Result<()> {
-        let sql = "UPDATE details SET is_stale = 1 WHERE conversation = ? AND name = ?";
-        self.execute(sql, (conversation.cast_signed(), name))
+    /// Counts a change, even if there is no copy yet, because the first one may be on its way.
+    pub(crate) fn outdate_detail(&self, conversation: u64, name: &str) -> Result<()> {
+        let sql = "INSERT INTO details VALUES (?, ?, 1, ?) ON CONFLICT DO UPDATE SET is_stale = is_stale + 1";
+        self.execute(
+            sql,
+            (conversation.cast_signed(), name, to_json(&None::<()>)),
+        )
+    }
+
+    /// The changes since the copy was stored. An answer may be outdated if this has risen since its request.
+    pub(crate) fn detail_changes(&self, conversation: u64, name: &str) -> Result<i64> {
+        let sql = "SELECT is_stale FROM details WHERE conversation = ? AND name = ?";
+        let changes = self.column(sql, (conversation.cast_signed(), name))?.pop();
+        Ok(changes.unwrap_or(0))
     }
 
     pub(crate) fn drop_details(&self, conversation: u64) -> Result<()> {
