@@ -51,54 +51,40 @@ pub(crate) async fn ask_or_recall<T, F: Future<Output = Result<T>>>(
     }
 }
 
-/// The answer is returned even if its copy does not fit on the disk.
-fn keep(shared: &Shared, write: impl FnOnce(&Db<'_>) -> Result<()>) -> Result<()> {
-    match shared.store.write(write) {
-        Err(ChatError::DiskFull { .. }) => Ok(()),
-        written => written,
-    }
+/// The moment before a request for the details of a conversation.
+#[derive(Clone, Copy)]
+struct Asked {
+    conversation: u64,
+    changes: u64,
 }
 
-/// Stores an answer, which stays due if a change has arrived since there were `changes`.
-fn store_answer(
-    db: &Db<'_>,
-    id: u64,
-    name: &str,
-    changes: i64,
-    value: &impl Serialize,
-) -> Result<()> {
-    let is_overtaken = db.detail_changes(id, name)? > changes;
-    db.store_detail(id, name, value)?;
-    if is_overtaken {
-        db.outdate_detail(id, name)?;
+impl Asked {
+    fn now(shared: &Shared, conversation: u64) -> Result<Self> {
+        let changes = shared
+            .store
+            .read(|db| Ok(db.detail_changes(conversation)))?;
+        Ok(Self {
+            conversation,
+            changes,
+        })
     }
-    Ok(())
-}
 
-/// Reads a page of members, and stores it unless a change has overtaken it. Returns it, and whether it is stored.
-async fn copy_members(
-    shared: &Shared,
-    link: &Link,
-    group: u64,
-    cursor: &[u8],
-) -> Result<(frame::MembersPage, bool)> {
-    let changes = shared.store.read(|db| db.detail_changes(group, GROUP))?;
-    let read = link
-        .client
-        .members(GroupId(group), cursor.to_vec().into(), PAGE);
-    let (page, mut is_stored) = (read.await?, false);
-    keep(shared, |db| {
-        if db.detail_changes(group, GROUP)? == changes {
-            db.store_members(group, &page.members, cursor.is_empty() && !page.more)?;
-            is_stored = true;
+    /// Stores the copy of an answer, unless a change has overtaken it or it does not fit on the disk. Returns whether
+    /// it is stored.
+    fn keep(self, shared: &Shared, write: impl FnOnce(&Db<'_>) -> Result<()>) -> Result<bool> {
+        let write = |db: &Db<'_>| {
+            let is_current = db.detail_changes(self.conversation) == self.changes;
+            Ok(is_current.then(|| write(db)).transpose()?.is_some())
+        };
+        match shared.store.write(write) {
+            Err(ChatError::DiskFull { .. }) => Ok(false),
+            written => written,
         }
-        Ok(())
-    })?;
-    Ok((page, is_stored))
+    }
 }
 
 pub(crate) async fn read_group(shared: &Shared, link: &Link, group: u64) -> Result<GroupInfo> {
-    let changes = shared.store.read(|db| db.detail_changes(group, GROUP))?;
+    let asked = Asked::now(shared, group)?;
     let details = link.client.group_details(GroupId(group)).await?;
     let state = details.state;
     let info = GroupInfo {
@@ -121,10 +107,8 @@ pub(crate) async fn read_group(shared: &Shared, link: &Link, group: u64) -> Resu
         avatar_url: String::new(),
         ..info.clone()
     };
-    keep(shared, |db| {
-        store_answer(db, group, GROUP, changes, &Some(copy))
-    })
-    .map(|()| info)
+    asked.keep(shared, |db| db.store_detail(group, GROUP, &Some(copy)))?;
+    Ok(info)
 }
 
 pub(crate) fn recall_group(db: &Db<'_>, group: u64) -> Result<Option<GroupInfo>> {
@@ -145,7 +129,18 @@ async fn ask_members(
     group: u64,
     cursor: &[u8],
 ) -> Result<MemberPage> {
-    let (page, _) = copy_members(shared, link, group, cursor).await?;
+    let asked = Asked::now(shared, group)?;
+    let page = link
+        .client
+        .members(GroupId(group), cursor.to_vec().into(), PAGE)
+        .await?;
+    asked.keep(shared, |db| {
+        // A later page must not pass for a list whose first page is missing.
+        if !cursor.is_empty() && db.members(group, 0, 1)?.is_empty() {
+            return Ok(());
+        }
+        db.store_members(group, &page.members, cursor.is_empty() && !page.more)
+    })?;
     Ok(MemberPage {
         items: name_members(shared, link, &page.members).await?,
         next: page.more.then(|| page.next.to_vec()),
@@ -194,59 +189,67 @@ pub(crate) async fn read_pins(
     link: &Link,
     conversation: u64,
 ) -> Result<Vec<chat_client::PinnedMessage>> {
-    let changes = shared
-        .store
-        .read(|db| db.detail_changes(conversation, PINS))?;
+    let asked = Asked::now(shared, conversation)?;
     let pins = link.client.pins(ConversationId(conversation)).await?;
     let copy = Vec::from_iter(pins.iter().map(|it| StoredPin {
         message: it.message.event.msg_id,
         by: it.pinned_by.0,
         at: it.pinned_ms,
     }));
-    keep(shared, |db| {
+    asked.keep(shared, |db| {
         let row = db.row(conversation)?;
         for id in copy.iter().map(|it| it.message) {
             if db.stored(&row, id)?.is_none() {
                 db.add_job(&Job::Reload { conversation, id })?;
             }
         }
-        store_answer(db, conversation, PINS, changes, &copy)
+        db.store_detail(conversation, PINS, &copy)
     })?;
     Ok(pins)
 }
 
 /// Makes or renews the copies for the conversations on screen. Of the members it reads the first page.
 pub(crate) async fn keep_copies(shared: &Shared) -> Result<Infallible> {
-    let mut retries = Retries::default();
+    let (mut retries, mut turn) = (Retries::default(), 0_usize);
     loop {
+        // A group that changes all the time must not hold up the others.
+        turn = turn.wrapping_add(1);
         let find_due = |db: &Db<'_>| {
+            let mut due = Vec::new();
             for id in shared.open_timelines.borrow().clone() {
                 let row = db.row(id)?;
                 for name in [GROUP, PINS].into_iter().skip(usize::from(!row.is_group())) {
                     // The first page of messages comes first.
                     if row.complete_from.is_some() && !db.has_current_detail(id, name)? {
-                        return Ok(Some((id, name, db.members(id, 0, 1)?.is_empty())));
+                        due.push((id, name, db.members(id, 0, 1)?.is_empty()));
                     }
                 }
             }
-            Ok(None)
+            Ok(due.get(turn % due.len().max(1)).copied())
         };
         let (id, name, lacks_members) = shared.store.wait(find_due).await?;
         let link = shared.online().await;
+        let asked = Asked::now(shared, id)?;
         let read = async {
             if name == PINS {
                 return read_pins(shared, &link, id).await.map(drop);
             }
-            if lacks_members && !copy_members(shared, &link, id, &[]).await?.1 {
-                return Ok(());
+            if lacks_members {
+                let page = link
+                    .client
+                    .members(GroupId(id), Default::default(), PAGE)
+                    .await?;
+                if !asked.keep(shared, |db| db.store_members(id, &page.members, !page.more))? {
+                    return Ok(());
+                }
             }
             read_group(shared, &link, id).await.map(drop)
         };
         let outcome = match read.await {
             // A former member has no copy.
-            Err(error) if error.is_final() => shared
-                .store
-                .write(|db| db.store_detail(id, name, &None::<()>)),
+            Err(error) if error.is_final() => asked
+                .keep(shared, |db| db.store_detail(id, name, &None::<()>))
+                .map(drop),
             Ok(()) if !shared.store.read(|db| db.has_current_detail(id, name))? => Err(
                 ChatError::invalid("the copy does not fit on the disk, or is outdated already"),
             ),

@@ -59,6 +59,7 @@ pub(crate) struct Store {
     connection: Mutex<Option<Connection>>,
     journals: Mutex<Vec<Weak<Journal>>>,
     changes: watch::Sender<()>,
+    detail_changes: Mutex<std::collections::HashMap<u64, u64>>,
     /// The conversation and the id of each new message of another user.
     pub(crate) incoming: broadcast::Sender<(u64, i64)>,
     pub(crate) transfers: Transfers,

@@ -7,7 +7,7 @@ use chat_wire::frame::{Member, group_change::Kind};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    Db,
+    Db, lock,
     records::{Row, Stored},
     to_json, with_checksum,
 };
@@ -46,23 +46,27 @@ impl Db<'_> {
         self.execute(sql, (conversation.cast_signed(), name, to_json(value)))
     }
 
-    /// Counts a change, even if there is no copy yet, because the first one may be on its way.
-    pub(crate) fn outdate_detail(&self, conversation: u64, name: &str) -> Result<()> {
-        let sql = "INSERT INTO details VALUES (?, ?, 1, ?) ON CONFLICT DO UPDATE SET is_stale = is_stale + 1";
-        self.execute(
-            sql,
-            (conversation.cast_signed(), name, to_json(&None::<()>)),
-        )
+    /// How often this process has seen a conversation's details change. An answer may be outdated if that has
+    /// risen since its request.
+    pub(crate) fn detail_changes(&self, conversation: u64) -> u64 {
+        let changes = lock(&self.store.detail_changes);
+        changes.get(&conversation).copied().unwrap_or(0)
     }
 
-    /// The changes since the copy was stored. An answer may be outdated if this has risen since its request.
-    pub(crate) fn detail_changes(&self, conversation: u64, name: &str) -> Result<i64> {
-        let sql = "SELECT is_stale FROM details WHERE conversation = ? AND name = ?";
-        let changes = self.column(sql, (conversation.cast_signed(), name))?.pop();
-        Ok(changes.unwrap_or(0))
+    fn count_detail_change(&self, conversation: u64) {
+        *lock(&self.store.detail_changes)
+            .entry(conversation)
+            .or_default() += 1;
+    }
+
+    pub(super) fn outdate_detail(&self, conversation: u64, name: &str) -> Result<()> {
+        self.count_detail_change(conversation);
+        let sql = "UPDATE details SET is_stale = 1 WHERE conversation = ? AND name = ?";
+        self.execute(sql, (conversation.cast_signed(), name))
     }
 
     pub(crate) fn drop_details(&self, conversation: u64) -> Result<()> {
+        self.count_detail_change(conversation);
         ["details", "members", "reply_counts"]
             .iter()
             .try_for_each(|table| {

@@ -56,6 +56,7 @@ impl Directory {
         Ok(Store {
             connection: Some(connection).into(),
             journals: Vec::new().into(),
+            detail_changes: std::sync::Mutex::default(),
             changes: tokio::sync::watch::Sender::new(()),
             incoming: tokio::sync::broadcast::Sender::new(INCOMING_MESSAGES),
             transfers: Default::default(),
