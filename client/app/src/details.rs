@@ -208,6 +208,12 @@ pub(crate) async fn read_pins(
     Ok(pins)
 }
 
+/// The copy of a group also needs some of its members.
+fn is_due(db: &Db<'_>, id: u64, name: &str) -> Result<bool> {
+    Ok(!db.has_current_detail(id, name)?
+        || name == GROUP && db.members(id, 0, 1)?.is_empty() && recall_group(db, id)?.is_some())
+}
+
 /// Makes or renews the copies for the conversations on screen. Of the members it reads the first page.
 pub(crate) async fn keep_copies(shared: &Shared) -> Result<Infallible> {
     let (mut retries, mut turn) = (Retries::default(), 0_usize);
@@ -220,21 +226,21 @@ pub(crate) async fn keep_copies(shared: &Shared) -> Result<Infallible> {
                 let row = db.row(id)?;
                 for name in [GROUP, PINS].into_iter().skip(usize::from(!row.is_group())) {
                     // The first page of messages comes first.
-                    if row.complete_from.is_some() && !db.has_current_detail(id, name)? {
-                        due.push((id, name, db.members(id, 0, 1)?.is_empty()));
+                    if row.complete_from.is_some() && is_due(db, id, name)? {
+                        due.push((id, name));
                     }
                 }
             }
             Ok(due.get(turn % due.len().max(1)).copied())
         };
-        let (id, name, lacks_members) = shared.store.wait(find_due).await?;
+        let (id, name) = shared.store.wait(find_due).await?;
         let link = shared.online().await;
         let asked = Asked::now(shared, id)?;
         let read = async {
             if name == PINS {
                 return read_pins(shared, &link, id).await.map(drop);
             }
-            if lacks_members {
+            if shared.store.read(|db| db.members(id, 0, 1))?.is_empty() {
                 let page = link
                     .client
                     .members(GroupId(id), Default::default(), PAGE)
@@ -250,10 +256,13 @@ pub(crate) async fn keep_copies(shared: &Shared) -> Result<Infallible> {
             Err(error) if error.is_final() => asked
                 .keep(shared, |db| db.store_detail(id, name, &None::<()>))
                 .map(drop),
-            Ok(()) if !shared.store.read(|db| db.has_current_detail(id, name))? => Err(
-                ChatError::invalid("the copy does not fit on the disk, or is outdated already"),
-            ),
             read => read,
+        };
+        let outcome = match outcome {
+            Ok(()) if shared.store.read(|db| is_due(db, id, name))? => Err(ChatError::invalid(
+                "the copy does not fit on the disk, or is outdated already",
+            )),
+            outcome => outcome,
         };
         retries.check(outcome).await?;
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
