@@ -75,6 +75,10 @@ enum Row {
     Group100,
     #[value(name = "group-1000")]
     Group1000,
+    /// A burst to a group of 1,000, of whom 32 are online.
+    Burst,
+    /// The same with all online.
+    BurstOnline,
     #[value(name = "three-group-100")]
     ThreeGroup100,
     #[value(name = "three-2000")]
@@ -183,6 +187,8 @@ async fn measure(plan: &Plan, row: Row, nodes: &mut [Node]) -> Result<Vec<Figure
         Row::Sends16 | Row::Three16 => sends(nodes, 16, seconds, Some((1.0, 0.7)), None).await,
         Row::Group100 => fan_out(nodes, 100, seconds, Some((0.8, 0.6))).await,
         Row::Group1000 => fan_out(nodes, 1_000, seconds, Some((0.8, 0.6))).await,
+        Row::Burst => burst(nodes, 32).await,
+        Row::BurstOnline => burst(nodes, 1_000).await,
         Row::ThreeGroup100 => fan_out(nodes, 100, seconds, Some((0.6, 0.4))).await,
         Row::Three2000 => at_pace(nodes, 2_000, seconds, Some((0.6, 0.4)), None).await,
         Row::Three1 => sends(nodes, 1, seconds, Some((0.6, 0.4)), None).await,
@@ -267,6 +273,15 @@ async fn fan_out(
         Figure::new(&work, "entries a send", "", each(ENTRIES)),
         Figure::new(&work, "syncs a send", "", each(SYNCS)),
         Figure::new(&work, "wake-ups a send", "", wake_ups),
+    ])
+}
+
+async fn burst(nodes: &[Node], online: usize) -> Result<Vec<Figure>> {
+    let (rate, cost) = group::burst(&Chat::at(nodes)?, 1_000, online).await?;
+    let work = format!("burst to 1,000 with {online} online");
+    Ok(vec![
+        Figure::rate(&work, "deliveries", rate).with_threshold(Some((2.0, 2.0))),
+        Figure::new(&work, "CPU a delivery", "µs", cost.cpu_us),
     ])
 }
 

@@ -4,7 +4,7 @@
 mod figures;
 #[cfg(feature = "compare")]
 mod postgres;
-mod reads;
+pub(crate) mod reads;
 mod writes;
 
 use std::{

@@ -11,6 +11,7 @@ mod capacity;
 #[cfg(feature = "compare")]
 mod compare;
 mod cost;
+mod engines;
 mod growth;
 mod link;
 mod loads;
@@ -47,12 +48,16 @@ enum Suite {
     Corpus(rows::corpus::Plan),
     /// One node while it grows: sends, reads, restarts, memory and disk writes at each size.
     Growth(growth::Plan),
+    /// Replays a node's storage operations into logstore and RocksDB. It needs root: see logstore/README.md.
+    Engines(engines::Plan),
     /// Three nodes with a memory limit, through bursts, a kill, snapshots and a backup. It needs root.
     Memory(rows::memory::Plan),
     /// Scales a loaded cluster from 3 to 5 to 3 nodes, and replaces a node.
     Membership(rows::membership::Plan),
     /// Doubles the shards of three loaded nodes: the longest wait for SENT in each stage.
     Split(rows::split::Plan),
+    /// The rates at which one node merges, purges and trims its segments.
+    Rewrites(rows::rewrites::Plan),
     /// Backs up three loaded nodes, backs them up again, and restores them.
     Backup(rows::backup::Plan),
     /// Measures unit costs, and computes the cluster for a large workload: see docs/operations/capacity.md.
@@ -106,8 +111,10 @@ fn main() -> Result<()> {
         Suite::Corpus(plan) => runtime.block_on(rows::corpus::run(&plan)),
         Suite::Memory(plan) => runtime.block_on(rows::memory::run(&plan)),
         Suite::Growth(plan) => runtime.block_on(growth::run(&plan)),
+        Suite::Engines(plan) => runtime.block_on(engines::run(&plan)),
         Suite::Membership(plan) => runtime.block_on(rows::membership::run(&plan)),
         Suite::Backup(plan) => runtime.block_on(rows::backup::run(&plan)),
+        Suite::Rewrites(plan) => runtime.block_on(rows::rewrites::run(&plan)),
         Suite::Split(plan) => runtime.block_on(rows::split::run(&plan)),
         Suite::Capacity(plan) => runtime.block_on(capacity::run(&plan)),
         Suite::Offline(plan) => runtime.block_on(rows::offline::run(&plan)),

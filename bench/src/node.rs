@@ -27,11 +27,14 @@ const DEFAULT_SHARDS: u16 = 4;
 /// The value of `--shards`.
 pub(crate) static CHOSEN_SHARDS: OnceLock<u16> = OnceLock::new();
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// A new node looks for push tokens in all its inboxes once, within this time. A load that created inboxes before
+/// that would keep the scan running for minutes.
+pub(crate) const FIRST_SCAN: Duration = Duration::from_secs(2);
 /// Older binaries ignore an unknown variable, but not an unknown flag.
 const API_VARIABLE: &str = "CHATD_API_LISTEN";
 
 /// Limits that stand in the way of no load.
-const RAISED_LIMITS: &[&str] = &[
+pub(crate) const RAISED_LIMITS: &[&str] = &[
     "limits.sends_per_second=1000000",
     "limits.sends_burst=1000000",
     "limits.new_inboxes_per_hour=1000000000",
@@ -62,6 +65,7 @@ pub(crate) fn options(chatd: Option<&Path>, settings: &[&str]) -> Result<Options
 pub(crate) async fn start(chatd: Option<&Path>, settings: &[&str]) -> Result<Node> {
     let mut node = Node::spawn(options(chatd, &[RAISED_LIMITS, settings].concat())?)?;
     wait_ready(&mut node).await?;
+    tokio::time::sleep(FIRST_SCAN).await;
     Ok(node)
 }
 
@@ -74,6 +78,7 @@ pub(crate) async fn start_three(chatd: Option<&Path>, settings: &[&str]) -> Resu
 pub(crate) async fn settled(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
     nodes.iter_mut().try_for_each(Node::launch)?;
     settle(&mut nodes).await?;
+    tokio::time::sleep(FIRST_SCAN).await;
     Ok(nodes)
 }
 

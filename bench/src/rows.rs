@@ -13,6 +13,7 @@ pub(crate) mod networks;
 pub(crate) mod offline;
 pub(crate) mod phones;
 pub(crate) mod preview;
+pub(crate) mod rewrites;
 pub(crate) mod search;
 pub(crate) mod split;
 pub(crate) mod tenants;

@@ -19,7 +19,7 @@ use crate::{
     usage::ThreadTimes,
 };
 
-pub(super) const SAMPLED_INBOXES: usize = 256;
+pub(crate) const SAMPLED_INBOXES: usize = 256;
 /// A series of reads ends early after this long, which bounds the run of a slow binary.
 const SERIES_LIMIT: Duration = Duration::from_secs(4);
 const CACHED_READS: usize = 4_000;
@@ -109,13 +109,19 @@ pub(super) async fn first_screens(chat: &Chat) -> Result<Vec<(Figure, f64)>> {
     ])
 }
 
-/// The full page of each reader of `size`, read once; and then one such page, read repeatedly.
-pub(super) async fn full_pages(chat: &Chat, size: u64) -> Result<Vec<(Figure, f64)>> {
+/// The user ids of the senders, which are the conversations of the readers.
+pub(crate) async fn sender_ids(chat: &Chat) -> Result<Vec<u64>> {
     let mut senders = Vec::new();
     for name in fill::sender_names() {
         let (_, welcome) = Link::open(&chat.targets[0], chat.transport, &name, 2, None).await?;
         senders.push(welcome.user);
     }
+    Ok(senders)
+}
+
+/// The full page of each reader of `size`, read once; and then one such page, read repeatedly.
+pub(super) async fn full_pages(chat: &Chat, size: u64) -> Result<Vec<(Figure, f64)>> {
+    let senders = sender_ids(chat).await?;
     let mut readers = open_all(chat, &fill::reader_names(size), 0).await?;
     let first = series(chat, readers.len(), async |index| {
         let sender = senders[index / READERS_PER_SENDER];

@@ -1,9 +1,13 @@
-//! Sends one message at a time to a group whose members are all online and spread over all servers.
+//! Sends to a group whose members are spread over all servers: one message at a time, or a burst.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use tokio::{sync::mpsc, task::JoinSet, time::timeout};
+use tokio::{
+    sync::mpsc,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use super::pairs::{WARM_UP, WITHIN};
 use crate::{
@@ -12,6 +16,9 @@ use crate::{
     service::{Received, Service, Session, names},
     usage::{Cost, Usage},
 };
+
+const BURST_MESSAGES: usize = 3_000;
+const BURST_IN_FLIGHT: usize = 256;
 
 /// The measurements of one round.
 pub(crate) struct Round {
@@ -64,6 +71,59 @@ pub(crate) async fn round(service: &impl Service, members: usize, seconds: u64) 
     })
 }
 
+/// Sends a burst to a new group, of which `online` members listen. Returns the deliveries into inboxes a second, and
+/// the cost of each.
+///
+/// # Errors
+/// If a member does not get all messages.
+pub(crate) async fn burst(
+    service: &impl Service,
+    members: usize,
+    online: usize,
+) -> Result<(f64, Cost)> {
+    let created = timeout(WITHIN, service.group(&names("member", members))).await;
+    let (to, mut sessions) = created.context("the group was not created")??;
+    let mut sender = sessions.swap_remove(0);
+    sessions.truncate(online);
+    let (got, mut has) = mpsc::channel(members);
+    let (expected, mut listeners) = (sessions.len() * BURST_MESSAGES, JoinSet::new());
+    for session in sessions {
+        listeners.spawn(listen(session, got.clone()));
+    }
+    sleep(WARM_UP).await;
+    let (before, origin) = (Usage::of(service.processes())?, Instant::now());
+    let send = async {
+        let (mut sent, mut in_flight) = (0, 0);
+        while sent < BURST_MESSAGES {
+            while in_flight < BURST_IN_FLIGHT.min(BURST_MESSAGES - sent) {
+                sender.send(&to, message::stamp(origin));
+                in_flight += 1;
+            }
+            sender.flush().await?;
+            match sender.next().await? {
+                Received::Sent => (sent, in_flight) = (sent + 1, in_flight - 1),
+                // A node that is behind with its deliveries refuses more.
+                Received::Refused(_) => {
+                    in_flight -= 1;
+                    sleep(Duration::from_millis(1)).await;
+                }
+                Received::Messages(..) | Received::Other => {}
+            }
+        }
+        Ok(())
+    };
+    let all = timeout(WITHIN, async {
+        tokio::try_join!(send, collect(&mut has, expected))
+    });
+    all.await.context("a member did not get all messages")??;
+    let deliveries = (BURST_MESSAGES * members) as u64;
+    let rate = deliveries as f64 / origin.elapsed().as_secs_f64();
+    Ok((
+        rate,
+        Usage::of(service.processes())?.each_since(&before, deliveries),
+    ))
+}
+
 async fn listen(mut session: impl Session, got: mpsc::Sender<u32>) -> Result<()> {
     loop {
         if let Received::Messages(count, _) = session.next().await? {
@@ -73,8 +133,8 @@ async fn listen(mut session: impl Session, got: mpsc::Sender<u32>) -> Result<()>
     }
 }
 
-async fn collect(has: &mut mpsc::Receiver<u32>, members: usize) -> Result<()> {
-    let mut missing = u32::try_from(members)?;
+async fn collect(has: &mut mpsc::Receiver<u32>, messages: usize) -> Result<()> {
+    let mut missing = u32::try_from(messages)?;
     while missing > 0 {
         missing = missing.saturating_sub(has.recv().await.context("all members are gone")?);
     }

@@ -12,6 +12,7 @@ mod identity;
 pub mod log_writer;
 pub mod merger;
 pub mod message;
+pub mod observer;
 pub mod peers;
 pub mod preparer;
 pub mod queues;

@@ -6,18 +6,24 @@ use chatd_core::replication::store::{
     CachedRead, GroupHead, Key, Range, ReadRows, Row, Unreadable,
 };
 use logstore::reads::{self, ReadError};
-use std::cell::Cell;
+use std::{cell::Cell, slice};
 
-/// How many rows of each family were read. A lookup that finds no row counts as one.
-pub(crate) struct RowReads(Box<[Cell<u64>; 256]>);
+use crate::observer::{Access, observe};
+
+/// How many rows of each family were read from a shard. A lookup that finds no row counts as one.
+pub(crate) struct RowReads {
+    shard: u16,
+    families: Box<[Cell<u64>; 256]>,
+}
 
 impl RowReads {
-    pub(crate) fn new() -> Self {
-        Self(Box::new([const { Cell::new(0) }; 256]))
+    pub(crate) fn new(shard: u16) -> Self {
+        let families = Box::new([const { Cell::new(0) }; 256]);
+        Self { shard, families }
     }
 
     pub(crate) fn of(&self, family: u8) -> &Cell<u64> {
-        &self.0[usize::from(family)]
+        &self.families[usize::from(family)]
     }
 }
 
@@ -51,44 +57,44 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn unreadable(&self, error: ReadError) -> Unreadable {
-        if matches!(error, ReadError::Cold) {
-            self.missed_cache.set(true);
+    fn finish<T>(&self, access: Access<'_>, read: Result<T, ReadError>) -> Result<T, Unreadable> {
+        match (&read, self.reads) {
+            (Ok(_), Some(reads)) => observe(reads.shard, access),
+            (Err(ReadError::Cold), _) => self.missed_cache.set(true),
+            _ => {}
         }
-        Unreadable(error.to_string())
+        read.map_err(|error| Unreadable(error.to_string()))
     }
 }
 
 impl ReadRows for Rows<'_> {
     fn get(&self, key: &Key) -> Result<Option<Row>, Unreadable> {
         self.note(key.family, 1);
-        self.rows.get(key).map_err(|error| self.unreadable(error))
+        self.finish(Access::Get(slice::from_ref(key)), self.rows.get(key))
     }
 
     fn range(&self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable> {
         let Range { from, to, .. } = range;
-        self.rows
-            .range_within(from, to, range.direction, range.limit, range.body_bytes)
+        let rows = self
+            .rows
+            .range_within(from, to, range.direction, range.limit, range.body_bytes);
+        self.finish(Access::Range(range), rows)
             .inspect(|rows| self.note(from.family, rows.len()))
-            .map_err(|error| self.unreadable(error))
     }
 
     fn count(&self, from: &Key, to: &Key) -> Result<u64, Unreadable> {
         self.note(from.family, 1);
-        let count = self.rows.count(from, to);
-        count.map_err(|error| self.unreadable(error))
+        self.finish(Access::Count(&[(*from, *to)]), self.rows.count(from, to))
     }
 
     fn get_many(&self, keys: &[Key], body_bytes: usize) -> Result<Vec<Option<Row>>, Unreadable> {
         keys.iter().for_each(|key| self.note(key.family, 1));
-        let rows = self.rows.get_many(keys, body_bytes);
-        rows.map_err(|error| self.unreadable(error))
+        self.finish(Access::Get(keys), self.rows.get_many(keys, body_bytes))
     }
 
     fn count_many(&self, ranges: &[(Key, Key)]) -> Result<Vec<u64>, Unreadable> {
         ranges.iter().for_each(|(key, _)| self.note(key.family, 1));
-        let counts = self.rows.count_many(ranges);
-        counts.map_err(|error| self.unreadable(error))
+        self.finish(Access::Count(ranges), self.rows.count_many(ranges))
     }
 
     fn groups(
@@ -99,7 +105,7 @@ impl ReadRows for Rows<'_> {
         limit: usize,
     ) -> Result<Vec<GroupHead>, Unreadable> {
         let heads = self.rows.groups(inbox.0, families, before, limit);
-        let heads = heads.map_err(|error| self.unreadable(error))?;
+        let heads = self.finish(Access::Groups(inbox.0, families, before, limit), heads)?;
         heads.iter().for_each(|head| self.note(head.family, 1));
         let head = |head: reads::GroupHead| GroupHead {
             group: head.group,

@@ -15,6 +15,7 @@ use chatd_core::replication::topology::placement::PlacedReplica;
 use chatd_core::shard::redaction;
 use logstore::{log_index::LogIndex, segment::Format, shard::Shard};
 
+use crate::observer::{Access, observe};
 use crate::rows::{RowReads, Rows};
 
 /// The format that a flush or a merge writes, as its log entry has decided.
@@ -39,10 +40,10 @@ impl RaftStore {
     #[must_use]
     pub fn new(shard: Shard, voters: Vec<PlacedReplica>, applies: fn(ShardId, u64)) -> Self {
         Self {
+            reads: RowReads::new(shard.key().shard),
             shard,
             voters,
             applies,
-            reads: RowReads::new(),
         }
     }
 
@@ -118,6 +119,7 @@ impl ShardStore for RaftStore {
     }
 
     fn append(&mut self, entries: &[LogEntry]) {
+        observe(self.shard.key().shard, Access::Append(entries));
         self.shard
             .log_mut()
             .append(entries.iter().cloned())
@@ -138,6 +140,7 @@ impl ShardStore for RaftStore {
             position <= self.last_position(),
             "what is in no log is applied"
         );
+        observe(self.shard.key().shard, Access::Apply(position, &writes));
         self.shard.apply(position, writes);
     }
 
@@ -147,7 +150,11 @@ impl ShardStore for RaftStore {
 
     fn freeze(&mut self, position: u64, rules: Rules) -> bool {
         let format = segment_format(rules.writes_segment_format_2());
-        self.shard.freeze_in(position, format)
+        let is_frozen = self.shard.freeze_in(position, format);
+        if is_frozen {
+            observe(self.shard.key().shard, Access::Freeze(position));
+        }
+        is_frozen
     }
 
     fn runs_about(&self, ids: &[RangeInclusive<u64>]) -> Vec<RunId> {

@@ -65,7 +65,7 @@ impl Build {
                 "--config=xtask/unoptimised.toml --exclude=bench --exclude=chat-app --exclude=chat-e2e \
                 --exclude=chat-ffi --exclude=xtask"
             }
-            Self::Workspace => "--features=bench/compare",
+            Self::Workspace => "--features=bench/compare,bench-engines/record",
         };
         let arguments =
             format!("{arguments} --workspace --locked --config=xtask/test-build.toml {options}");

@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     message::{Job, Lane, Merge, MergeOutcome, ToFlusher},
+    observer::{Access, observe},
     store::segment_format,
 };
 
@@ -163,6 +164,7 @@ impl Worker {
             return None;
         }
         let job = Box::new(job(store, &pending)?);
+        observe(shard.0, Access::Merge(&pending.plan));
         Some(Job::Merge { job, frees_space })
     }
 
