@@ -140,7 +140,7 @@ impl FlushJob {
             term,
             ..
         } = &*self.frozen;
-        let rows: Vec<_> = table.rows().collect();
+        let rows = table.rows();
         let mut segments: Vec<SegmentMeta> = Vec::new();
         // The chain of an inbox that is cut between two parts goes on in the second.
         let mut chain: Option<(u64, Head)> = None;

@@ -23,6 +23,7 @@ const RECENT_BODIES: usize = 4;
 #[derive(Default)]
 pub(crate) struct Memtable {
     rows: Runs<StoredRow>,
+    row_count: usize,
     headers: Headers,
     bodies: Vec<Body>,
     /// By position.
@@ -58,12 +59,17 @@ impl<'a> Seen<'a> {
         (!self.slot.deleted).then(|| self.table.headers.get(self.slot.header))
     }
 
+    /// A small number for the row's body. Rows with equal numbers have equal bodies.
+    pub(crate) fn body_number(&self) -> Option<usize> {
+        Some(self.slot.body.checked_sub(1)? as usize)
+    }
+
     pub(crate) fn body_ref(&self) -> Option<BodyRef> {
-        Some(self.table.bodies[self.slot.body.checked_sub(1)? as usize].at)
+        Some(self.table.bodies[self.body_number()?].at)
     }
 
     pub(crate) fn body(&self) -> Option<Bytes> {
-        let body = self.table.bodies[self.slot.body.checked_sub(1)? as usize];
+        let body = self.table.bodies[self.body_number()?];
         let start = body.at.offset as usize;
         let payload = &self.table.payloads[body.payload as usize].1;
         Some(payload.slice(start..start + body.at.len as usize))
@@ -102,7 +108,10 @@ impl Memtable {
             };
             self.rows.update(key, |old| StoredRow {
                 header: match old {
-                    None => self.headers.push(&header),
+                    None => {
+                        self.row_count += 1;
+                        self.headers.push(&header)
+                    }
                     Some(old) if deleted => old.header,
                     Some(old) => self.headers.replace(old.header, &header),
                 },
@@ -164,10 +173,11 @@ impl Memtable {
     }
 
     /// All rows, rising.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (Key, Seen<'_>)> {
-        self.rows
-            .iter()
-            .map(|(key, slot)| (key, Seen { table: self, slot }))
+    pub(crate) fn rows(&self) -> Vec<(Key, Seen<'_>)> {
+        let mut rows = Vec::with_capacity(self.row_count);
+        let add = |(key, slot)| rows.push((key, Seen { table: self, slot }));
+        self.rows.iter().for_each(add);
+        rows
     }
 
     /// The groups of a posting family of an inbox with the highest order of each,

@@ -6,10 +6,12 @@
 use crate::key::Key;
 use foldhash::HashMap;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem};
 
-/// An inbox with more keys has a tree. A message leaves fewer than these, and so needs no allocation.
-const MAX_LISTED: usize = 6;
+/// A message leaves fewer keys than these, and so needs no allocation.
+const INLINE_KEYS: usize = 6;
+/// An inbox with more keys has a tree.
+const MAX_LISTED: usize = 32;
 /// The inboxes that share an allocation.
 const CHUNK: usize = 32;
 /// What a key in a tree costs with its value. Nodes are little more than half full.
@@ -27,7 +29,7 @@ pub(super) struct Inboxes<V> {
 
 /// One of the two is empty.
 struct Inbox<V> {
-    list: SmallVec<[(Key, V); MAX_LISTED]>,
+    list: SmallVec<[(Key, V); INLINE_KEYS]>,
     tree: BTreeMap<Key, V>,
 }
 
@@ -59,13 +61,14 @@ impl<V> Inboxes<V> {
             at
         });
         let inbox = &mut self.chunks[at / CHUNK][at % CHUNK];
+        self.bytes -= inbox.bytes();
         if inbox.tree.is_empty() && inbox.list.len() < MAX_LISTED {
-            return inbox.list.insert(inbox.listed_up_to(&key), (key, value));
+            inbox.list.insert(inbox.listed_up_to(&key), (key, value));
+        } else {
+            inbox.tree.extend(mem::take(&mut inbox.list));
+            inbox.tree.insert(key, value);
         }
-        self.bytes += (inbox.list.len() as u64 + 1) * TREE_KEY_BYTES;
-        inbox
-            .tree
-            .extend(inbox.list.drain(..).chain([(key, value)]));
+        self.bytes += inbox.bytes();
     }
 
     fn inbox(&self, at: usize) -> &Inbox<V> {
@@ -118,6 +121,12 @@ impl<V> Inboxes<V> {
 }
 
 impl<V> Inbox<V> {
+    /// The memory of its own allocations.
+    fn bytes(&self) -> u64 {
+        let listed = usize::from(self.list.spilled()) * self.list.capacity();
+        (listed * size_of::<(Key, V)>()) as u64 + self.tree.len() as u64 * TREE_KEY_BYTES
+    }
+
     /// The number of listed keys at or below a key.
     fn listed_up_to(&self, key: &Key) -> usize {
         self.list.partition_point(|(listed, _)| listed <= key)

@@ -20,12 +20,12 @@ use super::{
     table::BLOCK_BYTES,
 };
 use crate::{
-    key::{BodyRef, Key, Shape},
+    key::{Key, Shape},
     memtable::Seen,
     storage::File,
 };
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashSet},
     io,
     ops::Range,
     sync::Arc,
@@ -128,9 +128,9 @@ pub(crate) fn build(
     };
     let mut sink = Sink::new(file, &name, format, options.compression);
     let (bodies, places) = write_bodies(&mut sink, rows)?;
-    let mut inboxes = BTreeMap::new();
-    let row_section = write_rows(&mut sink, rows, &places, &mut inboxes, heads)?;
-    let (posting_section, mut groups) = write_postings(&mut sink, rows, &mut inboxes)?;
+    let mut bounds = Bounds::default();
+    let (row_section, mut inboxes) = write_rows(&mut sink, rows, &places, &mut bounds, heads)?;
+    let (posting_section, mut groups) = write_postings(&mut sink, rows, &mut inboxes, &mut bounds)?;
     groups.sort_unstable();
     let mut table = Table::new(Kind::Groups);
     let mut value = Vec::new();
@@ -152,10 +152,6 @@ pub(crate) fn build(
     let inbox_filter = sink.filter(&hashes)?;
     let key_filter = sink.filter(&point_hashes(rows))?;
     let dedup = rows.iter().filter(|(key, _)| key.shape() == Shape::Dedup);
-    let mut bounds = Bounds::default();
-    for (key, seen) in rows {
-        bounds.add(format, key, seen.header());
-    }
     let summary = Summary {
         bounds: bounds.stored_in(format),
         rows: row_section,
@@ -192,31 +188,39 @@ fn point_hashes(rows: &Rows<'_>) -> Vec<u64> {
         .collect()
 }
 
-/// Maps each shared body to its block of bodies and its index in that block.
-type BodyPlaces = HashMap<BodyRef, (u32, u32)>;
+/// By the number of each shared body: its block of bodies, and its index in that block.
+type BodyPlaces = Vec<Option<(u32, u32)>>;
 
 /// Writes the bodies that several rows share, by group and order. Content of a
 /// block: bodies · group u64, order u64, end u32 of each · their number u32.
 fn write_bodies(sink: &mut Sink, rows: &Rows<'_>) -> Result<((u32, u32), BodyPlaces), BuildError> {
-    let uses = rows.iter().enumerate();
-    let mut uses: Vec<_> = uses
-        .filter_map(|(index, (_, seen))| Some((seen.body_ref()?, index)))
-        .collect();
-    // Those of each inbox are in order already, which this sort makes use of.
-    uses.sort_by_key(|(body, _)| *body);
-    let mut shared: Vec<_> = uses
-        .chunk_by(|a, b| a.0 == b.0)
-        .filter(|of| of.len() > 1 && of.len() as u64 * u64::from(of[0].0.len) > SHARED_BYTES)
-        .map(|of| of[0])
-        .collect();
-    shared.sort_unstable_by_key(|(at, _)| (at.group, at.order, at.position, at.offset, at.len));
+    // The uses of each number, and one of its rows.
+    let mut uses: Vec<Option<(u64, Seen<'_>)>> = Vec::new();
+    for (_, seen) in rows {
+        if let Some(number) = seen.body_number() {
+            uses.resize(uses.len().max(number + 1), None);
+            uses[number].get_or_insert((0, *seen)).0 += 1;
+        }
+    }
+    let mut places = vec![None; uses.len()];
+    let with_ref = |(count, seen): (u64, _)| Some((Seen::body_ref(&seen)?, count, seen));
+    let mut uses = Vec::from_iter(uses.into_iter().flatten().filter_map(with_ref));
+    // One body can have several numbers. They are nearly in order already, which this sort makes use of.
+    uses.sort_by_key(|(body, ..)| *body);
+    let mut shared = Vec::from_iter(uses.chunk_by(|a, b| a.0 == b.0).filter(|of| {
+        let count: u64 = of.iter().map(|(_, count, _)| count).sum();
+        count > 1 && count * u64::from(of[0].0.len) > SHARED_BYTES
+    }));
+    shared.sort_unstable_by_key(|of| (of[0].0.group, of[0].0.order, of[0].0));
     let first = sink.next();
-    let mut places = BodyPlaces::new();
     let (mut content, mut table) = (Vec::new(), Vec::new());
-    for (at, (body, index)) in shared.iter().enumerate() {
+    for (at, of) in shared.iter().enumerate() {
+        let (body, _, seen) = &of[0];
         let slot = u32::try_from(table.len() / 20).expect("bodies of one block");
-        places.insert(*body, (sink.next() - first, slot));
-        content.extend_from_slice(&rows[*index].1.body().expect("it was counted as a body"));
+        for number in of.iter().filter_map(|(.., seen)| seen.body_number()) {
+            places[number] = Some((sink.next() - first, slot));
+        }
+        content.extend_from_slice(&seen.body().expect("it was counted as a body"));
         let end = u32::try_from(content.len()).expect("a block is far below 4 GiB");
         table.extend_from_slice(&body.group.to_le_bytes());
         table.extend_from_slice(&body.order.to_le_bytes());
@@ -241,22 +245,24 @@ fn write_rows(
     sink: &mut Sink,
     rows: &Rows<'_>,
     places: &BodyPlaces,
-    inboxes: &mut BTreeMap<u64, Record>,
+    bounds: &mut Bounds,
     heads: &mut Heads<'_>,
-) -> Result<Section, BuildError> {
+) -> Result<(Section, BTreeMap<u64, Record>), BuildError> {
     let mut table = Table::new(Kind::Rows);
     let (mut bytes, mut value) = (Vec::new(), Vec::new());
+    let mut records: Vec<(u64, Record)> = Vec::new();
     for (key, seen) in rows.iter().filter(|(key, _)| key.shape() != Shape::Posting) {
-        let block = sink.next();
-        let record = inboxes
-            .entry(key.inbox)
-            .or_insert_with(|| Record::new(block));
+        if records.last().is_none_or(|(inbox, _)| *inbox != key.inbox) {
+            records.push((key.inbox, Record::new(sink.next())));
+        }
+        let (_, record) = records.last_mut().expect("the inbox has a record");
         record.rows += 1;
+        bounds.add(sink.format, key, seen.header());
         bytes.clear();
         key.write(&mut bytes);
         value.clear();
         if let Some(header) = seen.header() {
-            let place = seen.body_ref().and_then(|body| places.get(&body));
+            let place = seen.body_number().and_then(|number| places[number]);
             let inline = if place.is_none() { seen.body() } else { None };
             value.push(match (&place, &inline) {
                 (Some(_), _) => SHARED_BODY,
@@ -266,8 +272,8 @@ fn write_rows(
             put_varint(&mut value, header.len() as u64);
             value.extend_from_slice(header);
             if let Some((block, slot)) = place {
-                put_varint(&mut value, u64::from(*block));
-                put_varint(&mut value, u64::from(*slot));
+                put_varint(&mut value, u64::from(block));
+                put_varint(&mut value, u64::from(slot));
             }
             value.extend_from_slice(inline.as_deref().unwrap_or_default());
         } else {
@@ -289,7 +295,7 @@ fn write_rows(
         }
         table.add(sink, &bytes, &value, 1)?;
     }
-    Ok(table.finish(sink)?)
+    Ok((table.finish(sink)?, records.into_iter().collect()))
 }
 
 type GroupKeys = Vec<([u8; postings::GROUP_KEY], u64)>;
@@ -298,6 +304,7 @@ fn write_postings(
     sink: &mut Sink,
     rows: &Rows<'_>,
     inboxes: &mut BTreeMap<u64, Record>,
+    bounds: &mut Bounds,
 ) -> io::Result<(Section, GroupKeys)> {
     let group_of = |key: &Key| (key.inbox, key.family, key.number(0));
     let all: Vec<_> = rows
@@ -323,6 +330,7 @@ fn write_postings(
             table.add(sink, &bytes, &value, chunk.len() as u64)?;
         }
         let (key, _) = group[group.len() - 1];
+        bounds.add(sink.format, key, None);
         let count = group.len() as u64;
         groups.push((
             postings::group_key(key.inbox, key.family, key.number(8), key.number(0)),

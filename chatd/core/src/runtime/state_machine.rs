@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_proto::ids::{InboxKey, ShardId};
+use chat_proto::ids::{GroupId, InboxKey, ShardId};
 
 use self::written::Written;
 use super::dispatch::commands::step;
@@ -24,7 +24,7 @@ use crate::replication::store::{
 use crate::schema::command::{Batch, Command, Item};
 use crate::schema::rows::{family, keys};
 use crate::schema::settings::Settings;
-use crate::schema::view::{self, Context, Rows, View};
+use crate::schema::view::{self, Context, Members, Rows, Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::effects::Effects;
 
@@ -237,6 +237,21 @@ impl<S: ShardStore> Rows for RefCell<OverlaidStore<'_, S>> {
 
     fn range(&self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable> {
         self.borrow_mut().rows(range)
+    }
+
+    fn roster(&self, group: GroupId, read: &dyn Fn() -> Stepped<Members>) -> Stepped<Members> {
+        let over = self.borrow();
+        // The cache follows only the store, and a rehearsal has to see the rows that it reads.
+        let may_cache = !over.written.has_family(family::ROSTER) && over.members.is_none();
+        if let Some(members) = over.cache.roster(group).filter(|_| may_cache) {
+            return Ok(members);
+        }
+        drop(over);
+        let members = read()?;
+        if may_cache {
+            self.borrow_mut().cache.put_roster(group, members.clone());
+        }
+        Ok(members)
     }
 }
 

@@ -1,11 +1,11 @@
 //! A command's read-only view of its log entry and of its shard's settings, limits and rows.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
-    ids::{ClientId, InboxKey, MsgId, ShardId, UserId},
+    ids::{ClientId, GroupId, InboxKey, MsgId, ShardId, UserId},
     limits::Limits,
 };
 use prost::Message;
@@ -62,7 +62,13 @@ pub(crate) trait Rows {
 
     /// Reads rows in order.
     fn range(&self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable>;
+
+    /// The result of `read`, which lists a group's roster, or that of an earlier call if no roster has changed since.
+    fn roster(&self, group: GroupId, read: &dyn Fn() -> Stepped<Members>) -> Stepped<Members>;
 }
+
+/// The members of a group who are in one shard.
+pub(crate) type Members = Arc<[UserId]>;
 
 impl fmt::Debug for dyn Rows + '_ {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -129,6 +135,15 @@ impl<'a> View<'a> {
 
     pub(crate) fn range(&self, range: &Range) -> Stepped<Vec<(Key, Row)>> {
         Ok(self.rows.range(range)?)
+    }
+
+    /// See [`Rows::roster`].
+    pub(crate) fn roster(
+        &self,
+        group: GroupId,
+        read: impl Fn() -> Stepped<Members>,
+    ) -> Stepped<Members> {
+        self.rows.roster(group, &read)
     }
 
     pub(crate) fn shard_of(&self, key: InboxKey) -> ShardId {

@@ -3,13 +3,14 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use chat_proto::ids::mix64;
+use chat_proto::ids::{GroupId, mix64};
 use prost::Message;
 use smallvec::SmallVec;
 
 use crate::replication::store::{Key, ReadRows, Unreadable};
 use crate::schema::rows::family;
 use crate::schema::rows::keys::{self, Values};
+use crate::schema::view::Members;
 
 const FIRST_SLOTS: usize = 64;
 /// The evictions per slot after which the cache grows. Rows that are used once, like those of an idle
@@ -28,6 +29,8 @@ pub(crate) struct Cache {
     most_slots: usize,
     /// The evictions since the cache last grew.
     evictions: usize,
+    /// The roster that was read last. Each message of a burst needs it.
+    roster: Option<(GroupId, Members)>,
 }
 
 impl Cache {
@@ -38,6 +41,7 @@ impl Cache {
             slots: vec![None; slots.next_power_of_two().min(FIRST_SLOTS)],
             most_slots: slots,
             evictions: 0,
+            roster: None,
         }
     }
 
@@ -51,7 +55,8 @@ impl Cache {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        size_of_val(&self.slots[..])
+        let roster = self.roster.as_ref();
+        size_of_val(&self.slots[..]) + roster.map_or(0, |(_, members)| size_of_val(&members[..]))
     }
 
     /// The applied rows of a store, read through this cache.
@@ -69,6 +74,16 @@ impl Cache {
         (cached == key).then_some(value.as_deref())
     }
 
+    pub(super) fn roster(&self, group: GroupId) -> Option<Members> {
+        let (cached, members) = self.roster.as_ref()?;
+        (*cached == group).then(|| members.clone())
+    }
+
+    /// Caches the roster that the store has.
+    pub(super) fn put_roster(&mut self, group: GroupId, members: Members) {
+        self.roster = Some((group, members));
+    }
+
     /// Caches the value that the store has, or is about to have.
     pub(super) fn put(&mut self, key: &Key, value: Option<&[u8]>) {
         if is_cached(key.family) {
@@ -82,6 +97,8 @@ impl Cache {
                 slot = self.slot(key);
             }
             self.slots[slot] = Some((*key, value.map(Cached::from_slice)));
+        } else if key.family == family::ROSTER {
+            self.roster = None;
         }
     }
 

@@ -45,6 +45,11 @@ impl Written {
         self.list.len()
     }
 
+    /// Whether any row of a family was written.
+    pub(super) fn has_family(&self, family: u8) -> bool {
+        self.families[usize::from(family)] != Family::Unwritten
+    }
+
     pub(super) fn reserve(&mut self, writes: usize) {
         self.list.reserve(writes);
     }

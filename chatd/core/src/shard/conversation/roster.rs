@@ -4,10 +4,14 @@ use chat_proto::ids::{GroupId, UserId};
 
 use crate::replication::store::{Key, Range, Row, ShardStore, Unreadable};
 use crate::schema::rows::{family, group, keys};
-use crate::schema::view::{Stepped, View};
+use crate::schema::view::{Members, Stepped, View};
 
 /// Reads the members of a group who are in this shard, ordered by inbox key.
-pub(crate) fn read_members(shard: &View<'_>, group: GroupId) -> Stepped<Vec<UserId>> {
+pub(crate) fn read_members(shard: &View<'_>, group: GroupId) -> Stepped<Members> {
+    shard.roster(group, || read_pages(shard, group).map(Members::from))
+}
+
+fn read_pages(shard: &View<'_>, group: GroupId) -> Stepped<Vec<UserId>> {
     let mut page = page_range(group, None);
     let mut members = Vec::new();
     loop {

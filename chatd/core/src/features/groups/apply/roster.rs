@@ -35,8 +35,8 @@ pub(crate) fn group_change(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let group = GroupId(change.group);
-    let here = read_members(shard, group)?.into_iter();
-    let mut members: BTreeMap<_, _> = here.map(|user| (user.key(), user)).collect();
+    let here = read_members(shard, group)?;
+    let mut members: BTreeMap<_, _> = here.iter().map(|user| (user.key(), *user)).collect();
     for member in &change.joined {
         join(shard, change, member, &mut members, changes)?;
     }
