@@ -46,12 +46,11 @@ pub(crate) fn get_many(
             return Ok(());
         }
         Shape::Append => {
-            let record = segment.record(first.inbox)?;
-            let Some(here) = record.as_ref().and_then(|it| it.of(first.family)) else {
+            let Some(here) = segment.possible_sequences(first.inbox, first.family)? else {
                 return Ok(());
             };
-            let keys = &keys[keys.partition_point(|(it, _)| it.key.number(0) < here.first)..];
-            &keys[..keys.partition_point(|(it, _)| it.key.number(0) <= here.last)]
+            let keys = &keys[keys.partition_point(|(it, _)| it.key.number(0) < *here.start())..];
+            &keys[..keys.partition_point(|(it, _)| it.key.number(0) <= *here.end())]
         }
         _ if segment.holds_inbox(first.inbox)? => keys,
         _ => return Ok(()),

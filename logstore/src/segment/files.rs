@@ -328,6 +328,13 @@ impl Open {
                 .is_none_or(|(at, len)| self.map.is_resident(at, u64::from(len)))
     }
 
+    /// Has the disk read the pages of a block with one request. The copy would otherwise fault on each in turn.
+    pub(crate) fn request(&self, number: u32) {
+        if let (Access::Map, Some((at, len))) = (self.access, self.place(number)) {
+            self.map.is_resident(at, u64::from(len));
+        }
+    }
+
     /// Copies a block and verifies the copy.
     pub(crate) fn read(&self, number: u32, kind: Kind) -> Result<Vec<u8>, &'static str> {
         read(

@@ -37,6 +37,9 @@ use std::{
 /// Blocks of groups that are read to learn a segment's highest order. Of one with more it stays unknown.
 const ORDER_BLOCKS: u32 = 8;
 
+/// An inbox index of at most so many blocks, each of about 500 inboxes, is likely to be cached.
+const SHORT_INDEX_BLOCKS: u32 = 4;
+
 /// A sealed segment of a replica. Its file is opened on demand.
 pub(crate) struct Segment {
     file: Arc<Sealed>,
@@ -266,10 +269,8 @@ impl Segment {
             }
             Shape::State => self.in_key_filter(key),
             Shape::Append => {
-                let record = self.record(key.inbox)?;
-                let sequences = record.as_ref().and_then(|record| record.of(key.family));
-                let sequence = key.number(0);
-                Ok(sequences.is_some_and(|s| s.first <= sequence && sequence <= s.last))
+                let sequences = self.possible_sequences(key.inbox, key.family)?;
+                Ok(sequences.is_some_and(|it| it.contains(&key.number(0))))
             }
             Shape::Posting => {
                 let ceiling = self.posting_ceiling(key, key)?;
@@ -303,6 +304,20 @@ impl Segment {
         let number = place.first + page;
         let content = self.block(number, Kind::Filter)?;
         filter::holds(&content, hash, place.lines).ok_or_else(|| self.malformed(number))
+    }
+
+    /// The sequences that a lookup may find in an append family. A long inbox index is not asked: its block is rarely
+    /// cached, and then costs as much as the block of rows that it might save.
+    pub(super) fn possible_sequences(
+        &self,
+        inbox: u64,
+        family: u8,
+    ) -> Result<Option<RangeInclusive<u64>>, ReadError> {
+        if self.open()?.summary.inboxes.blocks > SHORT_INDEX_BLOCKS {
+            return Ok(self.holds_inbox(inbox)?.then_some(0..=u64::MAX));
+        }
+        let record = self.record(inbox)?;
+        Ok(record.and_then(|it| it.of(family).map(|it| it.first..=it.last)))
     }
 
     /// What the inbox index says of an inbox.
@@ -592,7 +607,9 @@ impl Segment {
             return Ok(content);
         }
         let open = self.open()?;
-        if !self.waits && !open.is_at_hand(number) {
+        if self.waits {
+            open.request(number);
+        } else if !open.is_at_hand(number) {
             return Err(ReadError::Cold);
         }
         self.files().decoded_blocks.fetch_add(1, Ordering::Relaxed);
