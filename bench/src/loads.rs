@@ -9,4 +9,5 @@ pub(crate) mod mixed;
 pub(crate) mod paced;
 pub(crate) mod pages;
 pub(crate) mod pairs;
+pub(crate) mod pipelined;
 pub(crate) mod text;

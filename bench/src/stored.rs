@@ -43,7 +43,10 @@ pub(crate) async fn fill_with(nodes: &[Node], messages: u64, text: Text) -> Resu
     let report = async {
         loop {
             sleep(PROGRESS_EVERY).await;
-            eprintln!("stored {} of {messages}", fill.acknowledged.load(Relaxed));
+            eprintln!(
+                "stored {} of {messages}",
+                fill.counts.acknowledged.load(Relaxed)
+            );
         }
     };
     tokio::select! {

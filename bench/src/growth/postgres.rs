@@ -99,9 +99,9 @@ async fn sends(
     let measure = async {
         sleep(warm_up).await;
         let (before, started) = (Usage::of(chat.processes())?, Instant::now());
-        let first = fill.acknowledged.load(Relaxed);
+        let first = fill.counts.acknowledged.load(Relaxed);
         sleep(MEASURED).await;
-        let sends = fill.acknowledged.load(Relaxed) - first;
+        let sends = fill.counts.acknowledged.load(Relaxed) - first;
         let rate = sends as f64 / started.elapsed().as_secs_f64();
         let cost = Usage::of(chat.processes())?.each_since(&before, sends);
         Ok(vec![

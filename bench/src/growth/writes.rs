@@ -74,7 +74,7 @@ impl Writes {
     pub(super) async fn grow_to(&mut self, node: &Node, size: u64) -> Result<Vec<(Figure, f64)>> {
         self.load(node, size / 2).await?;
         stored::wait_for_compaction(node).await?;
-        let retried = self.fill.retried.load(Relaxed);
+        let retried = self.fill.counts.retried.load(Relaxed);
         let process = [node::process(node)?];
         let times = || ["compaction", "flush", "shards"].map(|it| ThreadTimes::named(&process, it));
         let times_before = times();
@@ -89,7 +89,7 @@ impl Writes {
         let memory: Vec<_> = samples.iter().map(|it| it.anonymous_bytes / MIB).collect();
         let (files, stored_bytes) = stored::segment_files(node)?;
         let [written, dirtied] = self.written(node)?;
-        let retried = self.fill.retried.load(Relaxed) - retried;
+        let retried = self.fill.counts.retried.load(Relaxed) - retried;
         Ok(vec![
             (Figure::SegmentFiles, files),
             (Figure::Stored, stored_bytes / MIB),
@@ -147,7 +147,7 @@ impl Writes {
     fn sample(&self, node: &Node) -> Result<Sample> {
         Ok(Sample {
             at: Instant::now(),
-            messages: self.fill.acknowledged.load(Relaxed),
+            messages: self.fill.counts.acknowledged.load(Relaxed),
             cpu_seconds: node::cpu_seconds(node)?,
             anonymous_bytes: node::anonymous_bytes(node)?,
         })

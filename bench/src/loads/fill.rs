@@ -4,35 +4,19 @@
 //! readers instead: each reader has one conversation, which holds exactly one page when the server
 //! reaches the reader's size. Its messages are spread evenly over everything written until then.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    ops::Range,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use chat_wire::{
-    frame::{Ack, Body, Frame, target::To},
-    ids::mix64,
-};
-use prost::Message as _;
-use tokio::{
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use anyhow::{Result, ensure};
+use chat_wire::{frame::target::To, ids::mix64};
+use tokio::task::JoinSet;
 
 use super::{
-    pairs::WITHIN,
+    pipelined::{self, Counts},
     text::{Text, pick},
 };
 use crate::{
-    link::{Link, Seen},
-    message,
-    service::{ACK_EVERY, Chat, PAGE, names, open_all},
+    link::Link,
+    service::{Chat, PAGE, names, open_all},
 };
 
 pub(crate) const SENDERS: usize = 64;
@@ -43,8 +27,6 @@ pub(crate) const READER_MESSAGES: u64 = READERS_PER_SENDER as u64 * PAGE as u64;
 /// At this size a quarter of all messages go to readers.
 pub(crate) const MIN_SIZE: u64 = 100_000;
 const IN_FLIGHT: usize = 16;
-/// The pause after a refusal that names no retry time.
-const MIN_RETRY_MS: u32 = 10;
 
 pub(crate) fn sender_names() -> Vec<String> {
     names("writer", SENDERS)
@@ -66,9 +48,7 @@ pub(crate) struct Fill {
     readers: Vec<Vec<String>>,
     /// By a sender's message number: the index of a size, and one of that sender's readers.
     to_readers: BTreeMap<u64, (usize, usize)>,
-    pub(crate) acknowledged: AtomicU64,
-    /// Sends that were refused with a retryable error and repeated.
-    pub(crate) retried: AtomicU64,
+    pub(crate) counts: Counts,
 }
 
 impl Fill {
@@ -99,8 +79,7 @@ impl Fill {
             inboxes: inbox_names(inboxes),
             readers: sizes.iter().map(|size| reader_names(*size)).collect(),
             to_readers,
-            acknowledged: AtomicU64::new(0),
-            retried: AtomicU64::new(0),
+            counts: Counts::default(),
         }))
     }
 
@@ -132,65 +111,13 @@ impl Fill {
         self: Arc<Self>,
         mut link: Link,
         sender: usize,
-        mut numbers: Range<u64>,
+        numbers: Range<u64>,
     ) -> Result<()> {
-        let (origin, mut req, mut unacknowledged) = (Instant::now(), 0, 0);
-        let mut in_flight = HashMap::new();
-        let mut last_sent = origin;
-        loop {
-            while in_flight.len() < IN_FLIGHT
-                && let Some(number) = numbers.next()
-            {
-                req += 1;
-                let to = To::Name(self.destination(sender, number).to_owned());
-                let text = self.text.sample(random(sender, number) >> 16);
-                let frame = message::send_text(req, to, text, message::stamp(origin));
-                link.queue(&frame);
-                in_flight.insert(req, frame);
-            }
-            if in_flight.is_empty() {
-                return Ok(());
-            }
-            link.flush().await?;
-            let first = timeout(WITHIN, link.frame()).await;
-            let mut next = Some(first.context("a send gets no answer")??);
-            let mut pause_ms = 0;
-            while let Some(frame) = next {
-                match link.look(frame)? {
-                    Seen::Answer(answer) => match Frame::decode(answer)? {
-                        Frame {
-                            req,
-                            body: Some(Body::Sent(_)),
-                        } => {
-                            in_flight.remove(&req).context("a SENT for no SEND")?;
-                            self.acknowledged.fetch_add(1, Relaxed);
-                            last_sent = Instant::now();
-                        }
-                        Frame {
-                            req,
-                            body: Some(Body::Error(error)),
-                        } if error.retryable && last_sent.elapsed() < WITHIN => {
-                            link.queue(in_flight.get(&req).context(error.message)?);
-                            self.retried.fetch_add(1, Relaxed);
-                            pause_ms = error.retry_after_ms.max(MIN_RETRY_MS);
-                        }
-                        other => bail!("a send was refused: {other:?}"),
-                    },
-                    Seen::Events(count, inbox_seq, _) => {
-                        unacknowledged += u64::from(count);
-                        if unacknowledged >= ACK_EVERY {
-                            unacknowledged = 0;
-                            link.queue(&Body::Ack(Ack { inbox_seq }).into());
-                        }
-                    }
-                    Seen::Other => {}
-                }
-                next = link.arrived()?;
-            }
-            if pause_ms > 0 {
-                sleep(Duration::from_millis(pause_ms.into())).await;
-            }
-        }
+        let messages = numbers.map(|number| {
+            let to = To::Name(self.destination(sender, number).to_owned());
+            (to, self.text.sample(random(sender, number) >> 16))
+        });
+        pipelined::send(&mut link, messages, IN_FLIGHT, &self.counts).await
     }
 }
 

@@ -3,17 +3,22 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use chat_wire::ids::mix64;
 use tokio::{
     sync::mpsc,
     task::JoinSet,
     time::{sleep, timeout},
 };
 
-use super::pairs::{WARM_UP, WITHIN};
+use super::{
+    pairs::{WARM_UP, WITHIN},
+    pipelined::{self, Counts},
+    text::Text,
+};
 use crate::{
     message,
     report::median,
-    service::{Received, Service, Session, names},
+    service::{Chat, Received, Service, Session, names},
     usage::{Cost, Usage},
 };
 
@@ -76,11 +81,7 @@ pub(crate) async fn round(service: &impl Service, members: usize, seconds: u64) 
 ///
 /// # Errors
 /// If a member does not get all messages.
-pub(crate) async fn burst(
-    service: &impl Service,
-    members: usize,
-    online: usize,
-) -> Result<(f64, Cost)> {
+pub(crate) async fn burst(service: &Chat, members: usize, online: usize) -> Result<(f64, Cost)> {
     let created = timeout(WITHIN, service.group(&names("member", members))).await;
     let (to, mut sessions) = created.context("the group was not created")??;
     let mut sender = sessions.swap_remove(0);
@@ -92,26 +93,9 @@ pub(crate) async fn burst(
     }
     sleep(WARM_UP).await;
     let (before, origin) = (Usage::of(service.processes())?, Instant::now());
-    let send = async {
-        let (mut sent, mut in_flight) = (0, 0);
-        while sent < BURST_MESSAGES {
-            while in_flight < BURST_IN_FLIGHT.min(BURST_MESSAGES - sent) {
-                sender.send(&to, message::stamp(origin));
-                in_flight += 1;
-            }
-            sender.flush().await?;
-            match sender.next().await? {
-                Received::Sent => (sent, in_flight) = (sent + 1, in_flight - 1),
-                // A node that is behind with its deliveries refuses more.
-                Received::Refused(_) => {
-                    in_flight -= 1;
-                    sleep(Duration::from_millis(1)).await;
-                }
-                Received::Messages(..) | Received::Other => {}
-            }
-        }
-        Ok(())
-    };
+    let messages = (0..BURST_MESSAGES as u64).map(|it| (to.clone(), Text::Words.sample(mix64(it))));
+    let counts = Counts::default();
+    let send = pipelined::send(&mut sender.link, messages, BURST_IN_FLIGHT, &counts);
     let all = timeout(WITHIN, async {
         tokio::try_join!(send, collect(&mut has, expected))
     });

@@ -44,6 +44,7 @@ pub(crate) struct Plan {
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let api = node::at(own_port()?).to_string();
     let mut members = node::members(&[
+        "cluster.replicas=1",
         &format!("api.listen={api}"),
         "compaction.bytes_per_second=0",
     ])?;
