@@ -5,6 +5,7 @@ use crate::{
     key::Key,
     segment::{
         Kind, ReadError, SegmentFiles,
+        footer::{Section, Summary},
         inbox::{Head, Record},
         postings,
         reader::Segment,
@@ -76,6 +77,8 @@ impl Inputs {
         kinds.push(Kind::Rows);
         kinds.extend(with_postings.then_some(Kind::Postings));
         let (mut scans, mut heap) = (Vec::new(), BinaryHeap::new());
+        let first_kept = keeps.as_ref().and_then(|it| it.clamp(1, u64::MAX).next());
+        let first_inbox = first_kept.map_or(0, |(first, _)| first);
         let is_needed = |part: &&Arc<Segment>| {
             let (from, to) = (part.meta().min.inbox, part.meta().max.inbox);
             keeps.as_ref().is_none_or(|it| it.overlaps(from, to))
@@ -84,7 +87,7 @@ impl Inputs {
             let parts = run.iter().rev().filter(is_needed);
             let parts: Vec<_> = parts.map(|it| it.through(&files)).collect();
             for kind in &kinds {
-                let mut scan = Scan::new(segments.len() - age, *kind, parts.clone());
+                let mut scan = Scan::new(segments.len() - age, *kind, parts.clone(), first_inbox);
                 heap.extend(scan.next()?.map(|key| Reverse((key, scans.len()))));
                 scans.push(scan);
             }
@@ -161,6 +164,8 @@ impl Inputs {
 struct Scan {
     input: usize,
     kind: Kind,
+    /// The blocks between inbox 0 and this inbox are skipped.
+    first_inbox: u64,
     /// The parts that have not been started, last part first.
     parts: Vec<Arc<Segment>>,
     part: Option<Arc<Segment>>,
@@ -180,10 +185,11 @@ struct Scan {
 }
 
 impl Scan {
-    fn new(input: usize, kind: Kind, parts: Vec<Arc<Segment>>) -> Self {
+    fn new(input: usize, kind: Kind, parts: Vec<Arc<Segment>>, first_inbox: u64) -> Self {
         Self {
             input,
             kind,
+            first_inbox,
             parts,
             part: None,
             blocks: 0..0,
@@ -200,6 +206,14 @@ impl Scan {
 
     fn segment(&self) -> &Arc<Segment> {
         self.part.as_ref().expect("the scan has started")
+    }
+
+    const fn section<'a>(&self, summary: &'a Summary) -> &'a Section {
+        match self.kind {
+            Kind::Inboxes => &summary.inboxes,
+            Kind::Postings => &summary.postings,
+            _ => &summary.rows,
+        }
     }
 
     fn malformed(&self) -> ReadError {
@@ -240,18 +254,26 @@ impl Scan {
 
     /// Reads the next block of the table. Returns false at the end of the last part.
     fn read_block(&mut self) -> Result<bool, ReadError> {
+        let last_inbox = self
+            .entry
+            .key()
+            .first_chunk()
+            .copied()
+            .map(u64::from_be_bytes);
+        if last_inbox.is_some_and(|it| (1..self.first_inbox).contains(&it)) {
+            let (part, key) = (self.segment(), self.first_inbox.to_be_bytes());
+            if let Some((block, _)) = part.locate(self.section(&part.open()?.summary), &key)? {
+                self.blocks.start = self.blocks.start.max(block);
+            }
+        }
         while self.blocks.is_empty() {
             self.part = self.parts.pop();
             let Some(part) = &self.part else {
                 return Ok(false);
             };
             part.check()?;
-            let summary = &part.open()?.summary;
-            let section = match self.kind {
-                Kind::Inboxes => &summary.inboxes,
-                Kind::Postings => &summary.postings,
-                _ => &summary.rows,
-            };
+            let open = part.open()?;
+            let section = self.section(&open.summary);
             self.blocks = section.first..section.first + section.blocks;
         }
         self.block = self.blocks.start;

@@ -6,6 +6,7 @@ use logstore::{
     flush::{self, FlushError},
     key::{Direction, Key, Row},
     log_index::LogIndex,
+    merge::MergeStep,
     reads::Rows,
     replicas::ReplicaKey,
     run::MergePlan,
@@ -164,6 +165,38 @@ fn a_filtered_merge_leaves_no_trace_of_the_other_rows_and_skips_their_parts() {
     drop(merge_all(&mut whole, Some(filter())));
     assert_same(whole.reader().rows(), expected.reader().rows());
     assert_eq!(whole.segments().next().unwrap().max.inbox, 4);
+}
+
+#[test]
+fn a_filtered_merge_reads_no_blocks_of_the_inboxes_below_its_own() {
+    let kept = KeyFilter::new(3_900..=4_000, |key, it| it.contains(&key.number(0)));
+    let merged = |inboxes: std::ops::RangeInclusive<u64>, keeps| {
+        let mut rig = Rig::new(SegmentOptions::default());
+        // Only the shard's own rows of every fiftieth inbox are written, so that they take few blocks.
+        let is_written = |(key, ..): &Put| key.inbox != 0 || key.number(0) % 50 == 0;
+        for inbox in inboxes {
+            let rows = rows_of(inbox, 1).into_iter().filter(is_written);
+            rig.put(rows.collect(), &[]);
+        }
+        rig.freeze_and_flush();
+        let mut job = rig
+            .shard
+            .merge_job(&rig.plan(0..1, None))
+            .unwrap()
+            .keeping(keeps);
+        let mut steps = 0;
+        let merged = loop {
+            match job.step().unwrap() {
+                MergeStep::More { job: next, .. } => (job, steps) = (*next, steps + 1),
+                MergeStep::Done(merged) => break merged,
+            }
+        };
+        drop(rig.shard.install_merge(merged));
+        (all(rig.shard.rows()), steps)
+    };
+    let (rows, steps) = merged(1..=4_000, Some(kept));
+    assert_eq!(rows, merged(3_900..=4_000, None).0);
+    assert_eq!((steps, merged(1..=4_000, None).1 > 2), (0, true));
 }
 
 #[test]
