@@ -39,7 +39,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         let text = fs::read_to_string(page).with_context(|| page.display().to_string())?;
         with_tables(&text, "")?;
     }
-    let costs = costs::measure(&plan.sizes).await?;
+    let costs = costs::measure(&plan.sizes, plan.assumptions.cores).await?;
     let sizing = model::size(&plan.assumptions, &costs);
     let (nodes, shards) = (sizing.nodes, plan.assumptions.shards.into());
     let mut plans = Vec::new();

@@ -25,6 +25,8 @@ use crate::{
 
 const PAGES: u32 = 500;
 const PINGS_PER_SESSION: u32 = 3;
+/// The threads that have fixed work. Socket threads share theirs, so only the cores limit them.
+const SERIAL_THREADS: [&str; 4] = ["shards", "log", "flush", "compaction"];
 
 /// How much is measured.
 #[derive(clap::Args)]
@@ -52,6 +54,8 @@ pub(super) struct Costs {
     /// The messages per second that the load reached.
     pub(super) rate: f64,
     pub(super) message_cpu_us: f64,
+    /// Of one node's busiest thread, at full speed.
+    pub(super) message_thread_us: f64,
     pub(super) message_network_bytes: f64,
     pub(super) message_written_bytes: f64,
     /// On one replica.
@@ -69,11 +73,11 @@ pub(super) struct Costs {
     pub(super) features: Features,
 }
 
-/// Runs all measurements.
+/// Runs all measurements. `cores` are those of a modelled node.
 ///
 /// # Errors
 /// If a load fails.
-pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
+pub(super) async fn measure(sizes: &Sizes, cores: u32) -> Result<Costs> {
     ensure!(sizes.stored > 0, "--stored must be at least 1");
     let sessions = usize::from(sizes.sessions);
     eprintln!("memory of sessions");
@@ -87,8 +91,14 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let users = Population::create(&chat, sizes.workload).await?;
     // The model has a term of its own for the rows of users.
     let without_messages = stored::flushed_bytes(&mut nodes).await?;
-    let chat = restart(&mut nodes).await?;
+    let threads = format!("shards.threads={}", (cores / 2).clamp(1, 256));
+    let chat = restart(&mut nodes, &[&threads]).await?;
+    let process = [node::process(&nodes[0])?];
+    let times = || SERIAL_THREADS.map(|it| ThreadTimes::named(&process, it));
+    let before = times();
     users.run(&chat, Pace::UntilStored(sizes.stored)).await?;
+    let busiest = times().into_iter().zip(&before);
+    let busiest = busiest.fold(0.0, |most, (now, before)| now.most_since(before).max(most));
     let node_memory_bytes = node::anonymous_bytes(&nodes[0])?;
     let sent = direct_messages(users.counts());
     let message_stored_bytes = (stored::flushed_bytes(&mut nodes).await? - without_messages) / sent;
@@ -96,7 +106,7 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     eprintln!("cost of cold reads");
     let [cold_cpu_us, cold_disk_reads] =
         features::cold_send(&mut nodes, sizes.workload.population).await?;
-    let chat = restart(&mut nodes).await?;
+    let chat = restart(&mut nodes, &[]).await?;
 
     eprintln!("cost of messages");
     let (written, network) = (written_bytes(&nodes)?, loopback_bytes()?);
@@ -146,6 +156,7 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
         features,
         rate: round.messages as f64 / round.seconds,
         message_cpu_us: round.cost.cpu_us * round.messages as f64 / measured,
+        message_thread_us: 1e6 * busiest / sent,
         message_network_bytes,
         message_written_bytes,
         message_stored_bytes,
@@ -166,8 +177,8 @@ fn direct_messages([messages, to_groups]: [u64; 2]) -> f64 {
     (messages - to_groups) as f64 + to_groups as f64 * (GROUP_MEMBERS + 1) as f64 / 2.0
 }
 
-async fn restart(nodes: &mut [Node]) -> Result<Arc<Chat>> {
-    node::restart_all_with(nodes, &[]).await?;
+async fn restart(nodes: &mut [Node], settings: &[&str]) -> Result<Arc<Chat>> {
+    node::restart_all_with(nodes, settings).await?;
     node::settle(nodes).await?;
     Ok(Arc::new(Chat::at(nodes)?))
 }

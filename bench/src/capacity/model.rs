@@ -111,7 +111,7 @@ pub(super) struct Sizing {
     pub(super) stored_bytes: f64,
     /// The cores that each kind of work takes at the peak.
     pub(super) cores: [(&'static str, f64); 9],
-    pub(super) resources: [Resource; 6],
+    pub(super) resources: [Resource; 7],
     pub(super) nodes: usize,
 }
 
@@ -198,6 +198,13 @@ pub(super) fn size(given: &Assumptions, costs: &Costs) -> Sizing {
             3,
         ),
         resource("Network", "Gbit/s", network_bytes * 8e-9, network, 2),
+        resource(
+            "Busiest thread",
+            "cores",
+            messages * REPLICAS * costs.message_thread_us / 1e6,
+            1.0,
+            2,
+        ),
     ];
     Sizing {
         events_per_day,
@@ -234,6 +241,7 @@ mod tests {
     const COSTS: Costs = Costs {
         rate: 0.0,
         message_cpu_us: 400.0,
+        message_thread_us: 0.0,
         message_network_bytes: 0.0,
         message_written_bytes: 0.0,
         message_stored_bytes: 700.0,
@@ -271,6 +279,17 @@ mod tests {
         assert_eq!(nodes(&["--retention-days=1", "--cores=2"]), [27, 3, 27]);
     }
 
+    /// At the peak the replicas apply 177,083 messages a second, which take 8.9 cores of such threads.
+    #[test]
+    fn more_cores_do_not_help_a_busy_thread() {
+        let given = Flags::parse_from(["bench", "--retention-days=1", "--cores=64"]).given;
+        let costs = Costs {
+            message_thread_us: 50.0,
+            ..COSTS
+        };
+        assert_eq!([COSTS, costs].map(|it| size(&given, &it).nodes), [3, 21]);
+    }
+
     /// At the peak there are 17,361 connects, pushes and channel messages a second each, and 25,926 cold reads.
     /// A round reads 35.9 TB in 648,000 s.
     #[test]
@@ -287,7 +306,7 @@ mod tests {
         let sizing = size(&given, &Costs { features, ..COSTS });
         let cores = sizing.cores.map(|(_, cores)| format!("{cores:.1}"));
         assert_eq!(cores[4..], ["17.4", "1.7", "3.5", "5.5", "25.9"]);
-        let [cpu, .., reads, _] = &sizing.resources;
+        let [cpu, .., reads, _, _] = &sizing.resources;
         assert_eq!([cpu.nodes, reads.nodes], [21, 9]);
     }
 }

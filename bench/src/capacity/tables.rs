@@ -178,6 +178,10 @@ fn unit_costs(costs: &Costs) -> String {
         format!("A delivery in a channel of {CHANNEL_MEMBERS} with {CHANNEL_ONLINE} online");
     let rows = [
         operation(&message, costs.message_cpu_us, costs.message_network_bytes),
+        cpu(
+            "Two inbox events in a node's busiest thread",
+            costs.message_thread_us,
+        ),
         format!(
             "Two inbox events on disk | {:.0} bytes written in total, {:.0} bytes stored on each replica",
             costs.message_written_bytes, costs.message_stored_bytes
