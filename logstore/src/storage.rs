@@ -166,7 +166,8 @@ pub trait Map: Send + Sync {
     fn len(&self) -> u64;
 
     /// Whether these bytes are in memory, so that copying them does not wait for the disk. This is only a
-    /// hint, because a page may be evicted at any time. The default implementation returns true.
+    /// hint, because a page may be evicted at any time. An implementation may start to read the missing pages.
+    /// The default implementation returns true.
     fn is_resident(&self, _offset: u64, _len: u64) -> bool {
         true
     }

@@ -174,3 +174,56 @@ fn stored_bytes(directory: &Path) -> Result<u64> {
     }
     Ok(bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use chat_node::observer::Access;
+    use chatd_core::replication::store::{BodyRef, Key, LogEntry, Value, Write};
+
+    use super::*;
+
+    /// The digest of a trace that stores a body, flushes it and reads it.
+    fn digest(body: &'static str) -> u64 {
+        let entry = |position| LogEntry {
+            position,
+            term: 1,
+            kind: 0,
+            payload: body.into(),
+        };
+        let key = Key::new(7, 0, &[1]);
+        let value = Some(Value {
+            header: "header".into(),
+            body: Some(BodyRef {
+                position: 1,
+                offset: 0,
+                len: 4,
+                group: 1,
+                order: 1,
+            }),
+        });
+        let accesses = [
+            Access::Append(&[entry(1), entry(2)]),
+            Access::Apply(1, &[Write { key, value }]),
+            Access::Freeze(2),
+            Access::Get(&[key]),
+        ];
+        let trace = accesses.map(|it| trace::encode(1, it)).concat();
+        let directory = tempfile::tempdir().unwrap();
+        let budget = Budget {
+            memtable_bytes: 1 << 20,
+            cache_bytes: 1 << 20,
+            durable: false,
+        };
+        let engine = Logstore::open(directory.path(), budget).unwrap();
+        let mut replay = Replay::new(&trace[..], Box::new(engine));
+        replay.run_to(trace.len() as u64).unwrap();
+        assert!(stored_bytes(directory.path()).unwrap() > 0);
+        replay.answers.digest()
+    }
+
+    #[test]
+    fn the_digest_of_a_replay_follows_the_bodies_that_it_reads() {
+        assert_eq!(digest("same"), digest("same"));
+        assert_ne!(digest("same"), digest("sane"));
+    }
+}

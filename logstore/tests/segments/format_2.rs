@@ -83,3 +83,29 @@ fn after_a_restart_the_newest_posting_is_read_from_the_newest_run_alone() {
     assert_eq!(v2, 3);
     assert!(v1 >= 3 * RUNS, "{v1}");
 }
+
+#[test]
+fn an_event_is_found_without_the_inbox_index_if_that_is_long() {
+    let blocks = [100, 20_000].map(|inboxes| {
+        let mut rig = Rig::new(SegmentOptions::default());
+        rig.format = V2;
+        let event = |inbox, sequence| Key::append(inbox, 32, sequence);
+        for sequence in [1, 2] {
+            let row = |inbox| (event(inbox, sequence), vec![0; 8], None);
+            rig.put((1..=inboxes).map(row).collect(), &[]);
+            rig.freeze_and_flush();
+        }
+        rig.files = files(&rig.disk, 0, 64);
+        rig.restart();
+        let keys = [1, 2, 3].map(|sequence| event(50, sequence));
+        let found = rig.shard.rows().get_many(&keys, usize::MAX).unwrap();
+        assert_eq!(
+            Vec::from_iter(found.iter().map(Option::is_some)),
+            [true, true, false]
+        );
+        assert_eq!(found, keys.map(|key| rig.shard.get(&key).unwrap()));
+        decoded_by(&rig, || assert!(rig.shard.get(&keys[1]).unwrap().is_some()))
+    });
+    // The inbox index costs a block of its own index too.
+    assert_eq!(blocks[0], blocks[1] + 2);
+}

@@ -123,6 +123,11 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
         ],
         &[],
     ),
+    (
+        "bench-engines",
+        &["chat-node", "chatd", "chatd-core", "logstore"],
+        &[],
+    ),
     ("xtask", &[], &["tokio"]),
     (
         "chat-tests",

@@ -29,6 +29,7 @@ pub(crate) const CRATES: &[(&str, &str)] = &[
     ("chatctl", "chatctl"),
     ("operator", "chat-operator"),
     ("e2e", "chat-e2e"),
+    ("bench/engines", "bench-engines"),
     ("bench", "bench"),
     ("xtask", "xtask"),
     ("tests", "chat-tests"),

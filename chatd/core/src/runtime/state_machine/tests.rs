@@ -174,3 +174,41 @@ fn a_row_that_a_run_deletes_is_absent_in_the_cache() {
     assert_eq!(run.finish().len(), 1);
     assert_eq!(cache.get(&key), Some(None));
 }
+
+#[test]
+fn a_roster_is_read_again_only_after_a_write_to_one() {
+    let (store, mut cache) = (store(vec![]), Cache::new(8));
+    let reads = std::cell::Cell::new(0);
+    // The result says which read it comes from.
+    let roster = |run: &Run<'_, MemoryStore>, group| {
+        let read = || {
+            reads.set(reads.get() + 1);
+            Ok(Members::from([chat_proto::ids::UserId(reads.get())]))
+        };
+        run.over.roster(GroupId(group), &read).unwrap()[0].0
+    };
+    let key = crate::schema::rows::group::roster_key(GroupId(2), InboxKey(1));
+    let mut dropped = Run::new(&store, &mut cache);
+    assert_eq!([1, 1, 2, 2].map(|it| roster(&dropped, it)), [1, 1, 2, 2]);
+    dropped
+        .over
+        .get_mut()
+        .written
+        .push(Write { key, value: None });
+    assert_eq!([2, 2].map(|it| roster(&dropped, it)), [3, 4]);
+    drop(dropped);
+
+    let mut finished = Run::new(&store, &mut cache);
+    assert_eq!(roster(&finished, 2), 2);
+    finished
+        .over
+        .get_mut()
+        .written
+        .push(Write { key, value: None });
+    assert_eq!(finished.finish().len(), 1);
+
+    let mut rehearsal = Run::new(&store, &mut cache);
+    assert_eq!(roster(&rehearsal, 2), 5);
+    rehearsal.over.get_mut().members = Some(Vec::new());
+    assert_eq!(roster(&rehearsal, 2), 6);
+}
