@@ -241,10 +241,12 @@ pub(crate) async fn keep_copies(shared: &Shared) -> Result<Infallible> {
                 return read_pins(shared, &link, id).await.map(drop);
             }
             if shared.store.read(|db| db.members(id, 0, 1))?.is_empty() {
-                let page = link
-                    .client
-                    .members(GroupId(id), Default::default(), PAGE)
-                    .await?;
+                let ask = |cursor| link.client.members(GroupId(id), cursor, PAGE);
+                let mut page = ask(Default::default()).await?;
+                // A page of erased members is empty.
+                while page.members.is_empty() && page.more {
+                    page = ask(page.next).await?;
+                }
                 if !asked.keep(shared, |db| db.store_members(id, &page.members, !page.more))? {
                     return Ok(());
                 }

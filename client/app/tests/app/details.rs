@@ -86,6 +86,19 @@ async fn a_group_that_was_on_screen_has_its_permissions_members_and_pins_offline
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_was_read_before_it_came_on_screen_gets_its_members_too() -> Result<()> {
+    let world = World::start()?;
+    let ana = world.open("ana").await?;
+    let id = group(&ana, &["ben", "cy"], GroupKind::Plain).await?;
+    post(&ana, id, "first").await?;
+    ana.group(id).await?;
+    let _view = View::of(&ana, id);
+    world
+        .until_stored("ana", "SELECT count(*) = 3 FROM members")
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_message_has_the_count_of_replies_that_the_device_has_not_stored() -> Result<()> {
     let world = World::start()?;
     let ben = world.open("ben").await?;
