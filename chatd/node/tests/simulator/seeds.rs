@@ -21,12 +21,12 @@ pub(crate) const DOUBLINGS: &[u64] = &[
 
 /// The seeds of the model test.
 pub(crate) const MODEL: &[u64] = &[
-    0, 2, 8, 9, 19, 20, 502, 2399, 3053, 3275, 1_000_001, 1_000_502,
+    0, 2, 8, 9, 19, 20, 69, 502, 2399, 3053, 3275, 1_000_001, 1_000_502,
 ];
 /// A long run adds these, of which the higher ones have rare orders of steps.
 pub(crate) const LONG_MODEL: &[u64] = &[
-    1, 3, 4, 5, 6, 7, 12, 18, 69, 77, 500, 501, 1086, 1114, 1221, 1231, 1243, 2004, 2046, 2109,
-    2117, 2226, 2318, 2379, 8309, 1_000_009,
+    1, 3, 4, 5, 6, 7, 12, 18, 77, 500, 501, 1086, 1114, 1221, 1231, 1243, 2004, 2046, 2109, 2117,
+    2226, 2318, 2379, 8309, 1_000_009,
 ];
 
 /// The seeds of every run, and in a long run also the others.
