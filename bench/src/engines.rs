@@ -38,7 +38,7 @@ pub(crate) struct Plan {
     /// The memory limit of a replay, which includes its page cache.
     #[arg(long, default_value_t = 256)]
     limit_mib: u64,
-    /// A folder for the trace. If it holds one, that trace is replayed.
+    /// A folder for the trace. If it holds one for this memory limit, that trace is replayed.
     #[arg(long, value_name = "PATH")]
     keep: Option<PathBuf>,
     /// The options of one RocksDB to compare with; may be repeated.
@@ -53,7 +53,9 @@ pub(crate) struct Plan {
 }
 
 const UNIVERSAL: &str = "compaction_style=kCompactionStyleUniversal";
-const LEVELED: &str = "compaction_style=kCompactionStyleLevel";
+/// The first level is about as large as the flushed files that enter it at once.
+const LEVELED: &str =
+    "compaction_style=kCompactionStyleLevel;max_bytes_for_level_base=16M;target_file_size_base=8M";
 
 impl Plan {
     /// A node gives its memtables an eighth of its budget, and its two caches another.
@@ -81,7 +83,9 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         .context("cannot create a memory cgroup: run this as root")?;
     let temporary = tempfile::tempdir()?;
     let folder = std::path::absolute(plan.keep.as_deref().unwrap_or(temporary.path()))?;
-    let (trace, index) = (folder.join("trace"), folder.join("stretches.json"));
+    // The recorded flushes follow the memory limit.
+    let trace = folder.join(format!("trace-{}-mib", plan.limit_mib));
+    let index = trace.with_extension("json");
     if !index.exists() {
         fs::create_dir_all(&folder)?;
         fs::write(

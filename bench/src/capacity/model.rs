@@ -282,7 +282,13 @@ mod tests {
     /// At the peak the replicas apply 177,083 messages a second, which take 8.9 cores of such threads.
     #[test]
     fn more_cores_do_not_help_a_busy_thread() {
-        let given = Flags::parse_from(["bench", "--retention-days=1", "--cores=64"]).given;
+        let given = Flags::parse_from([
+            "bench",
+            "--retention-days=1",
+            "--cores=64",
+            "--memory-gib=256",
+        ])
+        .given;
         let costs = Costs {
             message_thread_us: 50.0,
             ..COSTS

@@ -132,3 +132,22 @@ impl<V> Inbox<V> {
         self.list.partition_point(|(listed, _)| listed <= key)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_follows_an_inbox_from_its_list_to_its_tree() {
+        let mut inboxes = Inboxes::default();
+        let fixed = INDEX_BYTES + size_of::<Inbox<u64>>() as u64;
+        for number in 0..2 * MAX_LISTED as u64 {
+            inboxes.insert(Key::append(1, 32, number), number);
+            assert_eq!(inboxes.bytes(), fixed + inboxes.inbox(0).bytes());
+        }
+        assert_eq!(
+            inboxes.bytes(),
+            fixed + 2 * MAX_LISTED as u64 * TREE_KEY_BYTES
+        );
+    }
+}

@@ -236,3 +236,25 @@ fn compression_changes_the_file_and_not_the_content() {
     assert!(metas[1].file_bytes < metas[0].file_bytes);
     assert_eq!(metas[0].digest, metas[1].digest);
 }
+
+#[test]
+fn a_body_is_shared_whatever_the_order_of_its_rows_in_an_entry() {
+    let [adjacent, apart] = [true, false].map(|is_adjacent| {
+        let mut inboxes = Vec::from_iter(0..20_u8);
+        if is_adjacent {
+            inboxes.sort_by_key(|it| it % 10);
+        }
+        let row = |it: u8| {
+            (
+                Key::append(1 + u64::from(it), 32, 1),
+                vec![],
+                Some(vec![it % 10; 600]),
+            )
+        };
+        let mut rig = Rig::new(SegmentOptions::default());
+        rig.put(inboxes.into_iter().map(row).collect(), &[]);
+        rig.freeze_and_flush();
+        rig.shard
+    });
+    assert!(adjacent.segments().eq(apart.segments()));
+}

@@ -172,12 +172,9 @@ fn a_filtered_merge_reads_no_blocks_of_the_inboxes_below_its_own() {
     let kept = KeyFilter::new(3_900..=4_000, |key, it| it.contains(&key.number(0)));
     let merged = |inboxes: std::ops::RangeInclusive<u64>, keeps| {
         let mut rig = Rig::new(SegmentOptions::default());
-        // Only the shard's own rows of every fiftieth inbox are written, so that they take few blocks.
-        let is_written = |(key, ..): &Put| key.inbox != 0 || key.number(0) % 50 == 0;
-        for inbox in inboxes {
-            let rows = rows_of(inbox, 1).into_iter().filter(is_written);
-            rig.put(rows.collect(), &[]);
-        }
+        // Inbox 0 and the first kept inbox each span several blocks.
+        inboxes.for_each(|inbox| rig.put(rows_of(inbox, 1).into(), &[]));
+        (2..100).for_each(|round| rig.put(rows_of(3_900, round).into(), &[]));
         rig.freeze_and_flush();
         let mut job = rig
             .shard

@@ -95,10 +95,8 @@ fn checked<T>(call: impl FnOnce(Error) -> T) -> Result<T> {
     let result = call(&raw mut error);
     if !error.is_null() {
         // SAFETY: RocksDB has stored a C string that nothing frees.
-        bail!(
-            "RocksDB: {}",
-            unsafe { CStr::from_ptr(error) }.to_string_lossy()
-        );
+        let message = unsafe { CStr::from_ptr(error) };
+        bail!("RocksDB: {}", message.to_string_lossy());
     }
     Ok(result)
 }
@@ -159,8 +157,8 @@ impl Database {
 
     pub(super) fn create_family(&self, name: &str) -> Result<Family> {
         let name = CString::new(name)?;
-        // SAFETY: the name outlives the call.
         checked(|error| {
+            // SAFETY: the name outlives the call.
             Family(unsafe {
                 rocksdb_create_column_family(self.db, self.options, name.as_ptr(), error)
             })

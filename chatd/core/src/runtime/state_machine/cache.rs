@@ -21,7 +21,7 @@ const EVICTIONS_TO_GROW: usize = 4;
 type Cached = SmallVec<[u8; 23]>;
 
 /// A direct-mapped cache of a shard's small, recently used rows: heads, profiles, settings and groups. On a
-/// collision the newer row wins, and frequent collisions double the slots. The cache must be replaced
+/// collision the newer row wins, and frequent collisions double the slots. It also keeps one roster. The cache must be replaced
 /// whenever the store changes other than by the writes of [`super::Run::finish`].
 #[derive(Clone, Debug)]
 pub(crate) struct Cache {
@@ -84,7 +84,7 @@ impl Cache {
         self.roster = Some((group, members));
     }
 
-    /// Caches the value that the store has, or is about to have.
+    /// Caches the value that the store has, or is about to have. A row of any roster drops the cached roster.
     pub(super) fn put(&mut self, key: &Key, value: Option<&[u8]>) {
         if is_cached(key.family) {
             let mut slot = self.slot(key);
