@@ -64,7 +64,7 @@ impl Plan {
     }
 }
 
-/// What `replay` prints for a stretch.
+/// What `replay-trace` prints for a stretch.
 #[derive(Deserialize)]
 struct Replayed {
     cpu_seconds: f64,
@@ -78,7 +78,8 @@ struct Replayed {
 /// # Errors
 /// If a program fails, or two replays give different answers.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
-    let program = binary("replay").context("logstore/README.md has the command that builds it")?;
+    let program =
+        binary("replay-trace").context("logstore/README.md has the command that builds it")?;
     let cgroup = Cgroup::create(plan.limit_mib)
         .context("cannot create a memory cgroup: run this as root")?;
     let temporary = tempfile::tempdir()?;

@@ -1,4 +1,4 @@
-//! Measures how fast one idle node merges its segments, purges an erased user from them, and trims them after a doubling.
+//! Measures how fast one idle node merges its segments, trims them after a doubling, and purges an erased user from them.
 
 use std::{
     path::PathBuf,
@@ -64,13 +64,14 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     node::restart_all_with(slice::from_mut(node), &unpaused).await?;
     let merge = measure(node, "merge").await?;
 
-    let path = format!("default/users/{}/erasures", sender_names()[0]);
-    call(&api, "POST", &path, &json!({})).await?;
-    let purge = measure(node, "purge").await?;
-
+    // A doubling starts an unfinished purge round again, so it comes first.
     let request = SplitRequest::new(2 * u32::from(node::shards()), false);
     admin(node).split(&request).await?;
     let trimming = measure(node, "trimming").await?;
+
+    let path = format!("default/users/{}/erasures", sender_names()[0]);
+    call(&api, "POST", &path, &json!({})).await?;
+    let purge = measure(node, "purge").await?;
     for (name, rate) in [("purge", purge), ("trimming", trimming)] {
         Threshold::at_least(format!("{name} against a merge"), "×", (0.4, 0.4))
             .print(&[rate / merge]);
