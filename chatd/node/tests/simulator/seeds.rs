@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 /// The seeds with random faults. A long run has all below [`LONG_FAULTS`].
 pub(crate) const FAULTS: &[u64] = &[
-    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 19, 20, 32, 39, 44, 87, 104, 116, 118,
-    144, 147,
+    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 19, 20, 32, 39, 44, 64, 87, 104, 116,
+    118, 144, 147,
 ];
 pub(crate) const LONG_FAULTS: u64 = 150;
 
@@ -21,7 +21,7 @@ pub(crate) const DOUBLINGS: &[u64] = &[
 
 /// The seeds of the model test.
 pub(crate) const MODEL: &[u64] = &[
-    0, 2, 8, 9, 19, 20, 69, 502, 2399, 3053, 3275, 1_000_001, 1_000_502,
+    0, 2, 8, 9, 14, 19, 20, 69, 502, 2399, 3053, 3275, 1_000_001, 1_000_502,
 ];
 /// A long run adds these, of which the higher ones have rare orders of steps.
 pub(crate) const LONG_MODEL: &[u64] = &[
