@@ -10,7 +10,10 @@
 mod expiry;
 mod secrets;
 
-use std::{collections::BTreeMap, fs};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_tests::{
@@ -42,10 +45,19 @@ pub(super) struct Guest {
     created: Timestamp,
 }
 
+/// The expected output of a query.
+struct Answer {
+    app: String,
+    /// When the filling of the app began.
+    began: Timestamp,
+    lines: Vec<Value>,
+}
+
 /// What the users must be able to read.
 pub(super) struct Content {
-    /// The output of each query, after the time at which the filling of its app began.
-    answers: BTreeMap<String, (Timestamp, Vec<Value>)>,
+    answers: BTreeMap<String, Answer>,
+    /// The apps whose messages may have expired, and with them their file.
+    expired_apps: BTreeSet<String>,
     /// The content of each file, by its URL.
     files: BTreeMap<String, String>,
     channel: String,
@@ -111,6 +123,7 @@ impl Content {
         let receiver = Endpoint::start(200);
         let mut content = Self {
             answers: BTreeMap::new(),
+            expired_apps: BTreeSet::new(),
             files: BTreeMap::new(),
             channel: text(&site.run(&format!("POST /busy/groups {channel}"))?[0]["id"]).into(),
             posts: Vec::new(),
@@ -184,8 +197,8 @@ impl Content {
         let files = site.run(&format!("--as alice@{app} media list"))?;
         self.files.insert(text(&files[0]["url"]).into(), app.into());
         for query in lines(QUERIES, app) {
-            self.answers
-                .insert(query.clone(), (began, answer(&site.access(), &query)?));
+            let (app, lines) = (app.to_owned(), answer(&site.access(), &query)?);
+            self.answers.insert(query, Answer { app, began, lines });
         }
         Ok(())
     }
@@ -294,10 +307,14 @@ impl Content {
                 "the file {content:?} is lost"
             );
         }
-        for (query, (_, expected)) in &self.answers {
-            let found = answer(access, query)?;
-            for at in 0..expected.len().max(found.len()) {
-                let [was, is] = [expected, &found].map(|it| it.get(at).unwrap_or(&Value::Null));
+        self.check_reported_files(access)?;
+        for (query, Answer { app, lines, .. }) in &self.answers {
+            let mut found = answer(access, query)?;
+            if self.expired_apps.contains(app) {
+                expiry::remove_file(query, &mut found);
+            }
+            for at in 0..lines.len().max(found.len()) {
+                let [was, is] = [lines, &found].map(|it| it.get(at).unwrap_or(&Value::Null));
                 ensure!(
                     was == is,
                     "line {at} of `{query}` has changed\nfrom {was}\n  to {is}"

@@ -238,7 +238,7 @@ impl Access<'_> {
         Ok(serde_json::from_slice(&response.body)?)
     }
 
-    /// The content of the file with this stable URL, or `None` if it does not exist.
+    /// The content of the file with this URL, or `None` if it does not exist.
     pub(super) fn download(&self, url: &str) -> Result<Option<String>> {
         let get = |name: &str| {
             http::request(
@@ -249,7 +249,7 @@ impl Access<'_> {
                 b"",
             )
         };
-        let mut response = get(url.rsplit('/').next().context("an address")?)?;
+        let mut response = get(url.split_once("/v1/media/").context("an address")?.1)?;
         if response.status == 302 {
             response = get(response.header("location"))?;
         }

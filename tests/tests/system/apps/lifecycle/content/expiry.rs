@@ -1,10 +1,11 @@
 //! Bounds what retention has deleted. Whatever is left must stay from then on.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use chat_tests::wait::{SHORT_TIMEOUT, poll};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{Access, Content, POST_CHARACTERS, answer, inbox_of_host};
+use super::{Access, Answer, Content, POST_CHARACTERS, answer, inbox_of_host};
 
 /// A random letter or digit has more than 5.9 bits, so no compression stores a post in less.
 const MIN_POST_BYTES: usize = POST_CHARACTERS * 59 / 80;
@@ -29,7 +30,32 @@ fn lasting(lines: &[Value]) -> impl Iterator<Item = &Value> {
     })
 }
 
+/// Removes an app's file from an answer. The sweep deletes the file of an expired message at a time of its own.
+pub(super) fn remove_file(query: &str, lines: &mut Vec<Value>) {
+    lines.retain(|it| !query.contains(" media ") && it["type"] != "file");
+    let reports = lines.iter_mut().filter(|it| it.get("reporter").is_some());
+    for url in reports.filter_map(|it| it.pointer_mut("/content/media/url")) {
+        url.take();
+    }
+}
+
 impl Content {
+    /// A report keeps its file after the message has expired.
+    pub(super) fn check_reported_files(&self, access: &Access<'_>) -> Result<()> {
+        for app in &self.expired_apps {
+            // The URL changes when the sweep deletes the file for its user.
+            poll(SHORT_TIMEOUT, || {
+                let reports = access.run(&format!("reports list --app {app}"))?;
+                let mut urls = reports.iter().map(|it| &it["content"]["media"]["url"]);
+                let url = urls.find_map(Value::as_str).context("a reported file")?;
+                let content = access.download(url)?;
+                ensure!(content.as_ref() == Some(app), "{url} is lost");
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
     /// Only the channel's shard exceeds its share, so nothing may be lost that is newer than a remaining post.
     pub(crate) fn accept_expiry_by_size(
         &mut self,
@@ -67,14 +93,21 @@ impl Content {
             self.post_times.drain(..lost).all(|it| it < cutoff),
             "a post has expired early"
         );
-        for (query, (began, expected)) in &mut self.answers {
-            if *began < cutoff && EXPIRING.iter().any(|word| query.contains(word)) {
-                let found = answer(access, query)?;
+        for (query, Answer { app, began, lines }) in &mut self.answers {
+            if *began >= cutoff {
+                continue;
+            }
+            self.expired_apps.insert(app.clone());
+            self.files.retain(|_, content| content != app);
+            remove_file(query, lines);
+            if EXPIRING.iter().any(|word| query.contains(word)) {
+                let mut found = answer(access, query)?;
+                remove_file(query, &mut found);
                 ensure!(
-                    lasting(expected).eq(lasting(&found)),
+                    lasting(lines).eq(lasting(&found)),
                     "`{query}` has lost more than messages: {found:?}"
                 );
-                *expected = found;
+                *lines = found;
             }
         }
         let inbox = inbox_of_host(access)?;
