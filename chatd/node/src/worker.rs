@@ -347,6 +347,7 @@ impl Worker {
         self.kept.insert(shard);
         out.push(FromWorker::Flusher(ToFlusher::Free(retired)));
         self.host.step(now, ToHost::Flushed { shard });
+        self.report_flush(shard, out);
         self.flush(shard, out);
     }
 

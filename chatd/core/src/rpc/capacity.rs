@@ -59,6 +59,9 @@ pub struct Capacity {
     /// The most that the replica and its child store after that doubling.
     #[prost(uint64, tag = "6")]
     pub doubled_bytes: u64,
+    /// The last log index that the replica has flushed.
+    #[prost(uint64, tag = "7")]
+    pub flushed: u64,
 }
 
 /// The retention size, which a doubling must not make the shards exceed.

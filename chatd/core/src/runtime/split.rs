@@ -5,8 +5,12 @@ pub(super) mod precedence;
 
 use self::coordinator::Coordinator;
 use crate::replication::topology::Topology;
+use crate::replication::topology::split::Stage;
 use crate::schema::command::split::SplitReport;
-use crate::schema::settings::seal::SplitOrder;
+use crate::schema::settings::seal::{Phase, SplitOrder};
+
+/// A doubling that is stuck delays merges only for this long, because each further run slows the reads.
+const MAX_MERGE_DELAY_MS: u64 = 10_000;
 
 /// What a leader has been told and has proposed for a doubling.
 #[derive(Debug, Default)]
@@ -19,6 +23,8 @@ pub(super) struct SplitState {
     pub(super) throttled_until_ms: u64,
     /// When the pause of writes ends by itself, unless the shard is sealed.
     pub(super) paused_until_ms: u64,
+    /// Since when the doubling has delayed merges.
+    merges_wait_since_ms: Option<u64>,
     /// The log index of the last proposal that seals or unseals the shard.
     pub(super) seal_at: u64,
     /// The log index of the last proposed Split or step.
@@ -32,5 +38,32 @@ pub(super) struct SplitState {
 impl SplitState {
     pub(super) fn coordinator(&mut self) -> &mut Coordinator {
         self.coordinator.get_or_insert_default()
+    }
+
+    /// Whether new merges wait, as they do from the order to flush until the children serve. A merge would
+    /// compete with the pause for CPU, and the child would repeat it.
+    pub(super) fn delays_merges(&mut self, now_ms: u64, stage: Stage) -> bool {
+        let is_doubling = stage == Stage::Splitting
+            || stage == Stage::Preparing && self.order.phase() != Phase::Serve;
+        let since_ms = &mut self.merges_wait_since_ms;
+        *since_ms = is_doubling.then(|| since_ms.unwrap_or(now_ms));
+        since_ms.is_some_and(|it| now_ms < it + MAX_MERGE_DELAY_MS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_doubling_delays_merges_for_a_bounded_time() {
+        let mut state = SplitState::default();
+        assert!(!state.delays_merges(0, Stage::Preparing));
+        state.order.set_phase(Phase::Flush);
+        assert!(state.delays_merges(1_000, Stage::Preparing));
+        assert!(state.delays_merges(10_999, Stage::Splitting));
+        assert!(!state.delays_merges(11_000, Stage::Splitting));
+        assert!(!state.delays_merges(12_000, Stage::Trimming));
+        assert!(state.delays_merges(13_000, Stage::Preparing));
     }
 }

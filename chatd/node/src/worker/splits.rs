@@ -84,7 +84,8 @@ impl Worker {
         self.splits.children = children;
         if now_ms >= self.splits.next_report_ms {
             self.splits.next_report_ms = now_ms + REPORT_INTERVAL_MS;
-            self.report_replicas(&topology, out);
+            let shards = self.replicas.shards_in(1..=2 * topology.map().count());
+            self.report_replicas(&topology, &shards, out);
             self.recover_children(now, &topology, out);
         }
         let (splits, host) = (&mut self.splits, &mut self.host);
@@ -219,15 +220,25 @@ impl Worker {
         })
     }
 
-    /// Tells the coordinator which replicas are ready for a doubling, or have finished trimming.
-    fn report_replicas(&self, topology: &Topology, out: &mut Vec<FromWorker>) {
+    /// Reports a replica as soon as it has flushed, because the pause has to flush what is written until it begins.
+    pub(super) fn report_flush(&self, shard: ShardId, out: &mut Vec<FromWorker>) {
+        if let Some(topology) = self.host.topology()
+            && topology.split_stage() == Stage::Preparing
+            && shard != SYSTEM
+        {
+            self.report_replicas(topology, &[shard], out);
+        }
+    }
+
+    /// Tells the coordinator which of these replicas are ready for a doubling, or have finished trimming.
+    fn report_replicas(&self, topology: &Topology, shards: &[ShardId], out: &mut Vec<FromWorker>) {
         let (map, split) = (topology.map(), topology.split_progress());
         let settings = self.host.settings();
         let is_checked =
             split.stage() == Stage::Preparing && settings.level.get().has(Feature::SplitChecks);
         let free_bytes = is_checked.then(|| self.volume.usable_bytes());
         let mut reads_left = MEASURED_SEGMENTS;
-        for from in self.replicas.shards_in(1..=2 * map.count()) {
+        for &from in shards {
             let trimmed = self
                 .host
                 .replica(from)
@@ -256,6 +267,7 @@ impl Worker {
                             free_bytes,
                             max_shards: settings.max_shards.into(),
                             doubled_bytes: footprint.bytes_after(1),
+                            flushed: self.host.store(from)?.flushed(),
                         })
                     }
                     None => ShardPayload::ReplicaReady { attempt, replica },

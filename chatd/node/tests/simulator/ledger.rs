@@ -203,14 +203,29 @@ impl Ledger {
 
     /// The last committed order that seals or unseals a shard, with its position.
     pub(crate) fn last_order(&self, shard: ShardId) -> Option<(u64, SplitOrder)> {
+        self.last_command(shard, |command| match command {
+            Command::SplitOrder(order) => Some(*order),
+            _ => None,
+        })
+    }
+
+    /// The position of the last committed plan of a merge.
+    pub(crate) fn last_merge(&self, shard: ShardId) -> Option<u64> {
+        let is_merge = |it: &Command| matches!(it, Command::Merge(_)).then_some(());
+        Some(self.last_command(shard, is_merge)?.0)
+    }
+
+    fn last_command<T>(
+        &self,
+        shard: ShardId,
+        pick: impl Fn(&Command) -> Option<T>,
+    ) -> Option<(u64, T)> {
         let entries = self.books[usize::from(shard.0)].committed.values().rev();
         let mut batches = entries.filter(|it| it.kind == 0 && !it.payload.is_empty());
         batches.find_map(|entry| {
             let batch = command::decode(&entry.payload).unwrap();
-            match &batch.items.first()?.as_ref()?.command {
-                Command::SplitOrder(order) => Some((entry.position, *order)),
-                _ => None,
-            }
+            let picked = pick(&batch.items.first()?.as_ref()?.command)?;
+            Some((entry.position, picked))
         })
     }
 

@@ -44,11 +44,11 @@ impl Pending {
     }
 }
 
-/// The runs that a backup needs unchanged. Plans that were committed before it still run.
+/// The runs that a backup or a doubling needs unchanged. Plans that were committed before it still run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hold {
-    /// No new merge takes a run at or before this log index. It is 0 without a backup.
-    pub(super) through: u64,
+    /// No new merge takes a run at or before this log index. It is 0 if no run is held.
+    pub(crate) through: u64,
     /// Purges wait too, unless the disk is full: then the backup fails instead of the writes.
     pub(super) delays_purges: bool,
     /// Trimming waits while other shards still split, because their writes are paused.

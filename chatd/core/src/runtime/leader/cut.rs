@@ -100,7 +100,11 @@ impl<S: ShardStore> Leading<'_, S> {
         } else {
             Hold::default()
         };
-        hold.delays_trimming = shared.split_stage() == Stage::Splitting;
+        let stage = shared.split_stage();
+        hold.delays_trimming = stage == Stage::Splitting;
+        if self.leader.split.delays_merges(shared.now.mono_ms, stage) {
+            hold.through = u64::MAX;
+        }
         if std::mem::replace(&mut self.leader.cut.hold, hold) != hold {
             self.state.layout_version += 1;
         }

@@ -159,7 +159,12 @@ impl<S: ShardStore> Leading<'_, S> {
             Phase::Flush if replica.store().flushed() < self.leader.split.ordered_at => {
                 self.leader.flush.want(&self.state.flushes)
             }
-            Phase::Flush => report.is_done = true,
+            Phase::Flush => {
+                report.is_done = true;
+                if self.state.level().has(Feature::SplitChecks) {
+                    report.flush_index = self.leader.split.ordered_at;
+                }
+            }
             Phase::Serve => {
                 let is_recent = |since_ms| shared.now.mono_ms < since_ms + MAX_OUTBOX_AGE_MS;
                 report.is_done = self.leader.outbox.depth().1.is_none_or(is_recent)

@@ -11,7 +11,7 @@ use chat_proto::ids::ShardId;
 use super::precedence::Precedence;
 use crate::base::plant::is_planted;
 use crate::replication::topology::split::{SplitProgress, Stage};
-use crate::replication::topology::{Member, Topology};
+use crate::replication::topology::{Member, ShardPlacement, Topology};
 use crate::rpc::capacity::{Capacity, SizeLimit};
 use crate::schema::command::split::SplitReport;
 use crate::schema::settings::seal::{Phase, SplitOrder};
@@ -302,12 +302,20 @@ impl Coordinator {
         None
     }
 
+    /// What the voters of a shard have last reported.
+    fn capacities_of(
+        &self,
+        shard: u16,
+        placed: &ShardPlacement,
+    ) -> impl Iterator<Item = &Capacity> {
+        let voters = placed.reported.voters.iter();
+        voters.filter_map(move |it| self.capacities.get(&(ShardId(shard), it.replica)))
+    }
+
     /// Why retention could delete messages after the next doubling.
     fn retention_objection(&self, topology: &Topology) -> Option<String> {
         let largest = topology.numbered_shards().skip(1).map(|(shard, placed)| {
-            let voters = placed.reported.voters.iter();
-            let reports =
-                voters.filter_map(|it| self.capacities.get(&(ShardId(shard), it.replica)));
+            let reports = self.capacities_of(shard, placed);
             reports.map(|it| it.doubled_bytes).max()
         });
         self.size_limit
@@ -351,6 +359,9 @@ impl Coordinator {
                 .filter(|(it, ms)| it.order == self.order && now_ms < ms + REPORT_AGE_MS);
             let is_done = report.is_some_and(|(it, _)| {
                 it.is_done
+                    && self
+                        .capacities_of(shard, placed)
+                        .all(|voter| voter.flushed >= it.flush_index)
                     && (phase != Phase::Seal || it.placement_revision == placed.reported.revision)
             });
             tally.count(is_done, || match phase {

@@ -17,6 +17,9 @@ pub struct SplitReport {
     /// The revision of a sealed shard's placement, which its child inherits.
     #[prost(uint64, tag = "4")]
     pub placement_revision: u64,
+    /// The log index through which all voters must have flushed before the pause. It is 0 below feature level 6.
+    #[prost(uint64, tag = "5")]
+    pub flush_index: u64,
 }
 
 /// Doubles a shard's own map. It is a flush, and stands alone in its entry.

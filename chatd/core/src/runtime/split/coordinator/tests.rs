@@ -44,6 +44,7 @@ fn report(coordinator: &mut Coordinator, now_ms: u64, free_mib: u64) {
         free_bytes: free_mib << 20,
         max_shards: 4,
         doubled_bytes: 3 << 20,
+        flushed: 0,
     };
     for shard in 1..=4 {
         coordinator.capacity_reported(now_ms, ShardId(shard), capacity);

@@ -57,6 +57,31 @@ fn without_faults_clients_see_no_error_and_wait_less_than_two_seconds() {
 }
 
 #[test]
+fn the_pause_waits_for_the_flush_of_a_follower_and_no_merge_is_planned_meanwhile() {
+    let mut world = busy(3, 1);
+    let shards = [ShardId(1), ShardId(2)];
+    world.chat_until("the flush", |it| it.splitter.order.phase() == Phase::Flush);
+    let follows = |node: &Process| !shards.iter().any(|it| node.leads(*it));
+    let follower = world.nodes.iter().position(follows).unwrap();
+    let slow_until_ms = world.now.mono_ms + 1_500;
+    world.begin(Fault::SlowFlush, follower, slow_until_ms);
+    world.chat(100);
+    let last_merges = |world: &World| shards.map(|it| world.ledger.last_merge(it));
+    let before = last_merges(&world);
+    // These flushes leave enough runs for a merge.
+    for _ in 0..5 {
+        for (at, shard) in (0..3).flat_map(|at| shards.map(|it| (at, it))) {
+            world.nodes[at].tell_worker(shard, ToWorker::Host(ToHost::FlushWanted { shard }));
+        }
+        world.chat(200);
+    }
+    world.chat_until("the pause", |it| it.splitter.is_paused());
+    assert!(world.now.mono_ms >= slow_until_ms, "the pause began early");
+    assert_eq!(last_merges(&world), before);
+    finish(&mut world);
+}
+
+#[test]
 fn a_doubling_that_cannot_drain_gives_up_and_writes_go_on() {
     let mut world = busy(3, 1);
     for _ in 0..3 {
@@ -141,7 +166,7 @@ fn the_clients_of_a_node_with_a_stale_map_only_wait() {
 }
 
 #[test]
-#[should_panic(expected = "a client has noticed the stale map")]
+#[should_panic(expected = "rule 10: refused for good, Some(NotFound)")]
 fn a_shard_that_serves_by_a_stale_map_is_found() {
     chat_beside_a_stale_map(Some(Plant::IgnoresRequestEpoch));
 }
