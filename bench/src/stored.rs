@@ -123,6 +123,27 @@ pub(crate) fn evict(folder: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Copies the data directory of a stopped node durably. Segments never change, so they are hard-linked.
+///
+/// # Errors
+/// If `to` exists, or a file cannot be copied.
+pub(crate) fn copy_data(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        if path.is_dir() {
+            copy_data(&path, &copy)?;
+        } else if path.extension().is_some_and(|it| it == "seg") {
+            fs::hard_link(&path, &copy)?;
+        } else {
+            fs::copy(&path, &copy)?;
+            fs::File::open(&copy)?.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
 /// The number of a node's segment files, and their bytes.
 ///
 /// # Errors

@@ -1,6 +1,7 @@
 //! Measures how long real clients wait for SENT while three filled nodes double their shards.
 
 use std::{
+    fs,
     ops::Range,
     time::{Duration, Instant},
 };
@@ -22,7 +23,7 @@ use tokio::{
 use crate::{
     link::{Link, Target, Transport},
     loads::{checked, text::Text},
-    node,
+    node::{self, Node},
     report::{at_most, print_median},
     service::{Device, Received, Session as _, names},
     stored,
@@ -54,6 +55,9 @@ pub(crate) struct Plan {
     /// How often the shards double.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_DOUBLINGS)))]
     doublings: u8,
+    /// How often the split is measured. With several rounds, each restarts the nodes from a copy of the filled data.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
     /// Sends per second during the split.
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
@@ -87,7 +91,32 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let bytes = stored::segment_files(&nodes[0])?.1;
     print_median("segments of a node", "MB", &[bytes / 1e6]);
 
-    let spread = checked::participants(&nodes, plan.rate)?;
+    if plan.rounds == 1 {
+        return measure(plan, &nodes, &admin, target).await;
+    }
+    let filled = |node: &Node| node.folder().join("filled");
+    nodes.iter_mut().for_each(Node::kill);
+    for node in &nodes {
+        fs::rename(node.data(), filled(node))?;
+    }
+    for _ in 0..plan.rounds {
+        for node in &nodes {
+            stored::copy_data(&filled(node), node.data())?;
+        }
+        node::restart_all_with(&mut nodes, &[]).await?;
+        node::settle(&mut nodes).await?;
+        stored::wait_for_all(&nodes).await?;
+        measure(plan, &nodes, &admin, target).await?;
+        for node in &mut nodes {
+            node.kill();
+            fs::remove_dir_all(node.data())?;
+        }
+    }
+    Ok(())
+}
+
+async fn measure(plan: &Plan, nodes: &[Node], admin: &Admin, target: u32) -> Result<()> {
+    let spread = checked::participants(nodes, plan.rate)?;
     let participants = Participants {
         has_groups: true,
         // Each client stays with its node.
@@ -108,7 +137,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     }
     let mut stages = Vec::new();
     // The figures of the finished stages are printed even if a later one stalls.
-    let followed = follow(plan, &admin, target, &mut stages).await;
+    let followed = follow(plan, admin, target, &mut stages).await;
     // An error below would otherwise hide this cause.
     if let Err(error) = &followed {
         eprintln!("{error:#}");
