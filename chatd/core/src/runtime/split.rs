@@ -9,7 +9,7 @@ use crate::replication::topology::split::Stage;
 use crate::schema::command::split::SplitReport;
 use crate::schema::settings::seal::{Phase, SplitOrder};
 
-/// A doubling that is stuck delays merges only for this long, because each further run slows the reads.
+/// A leader delays merges for at most this long at a time, because each further run slows the reads.
 const MAX_MERGE_DELAY_MS: u64 = 10_000;
 
 /// What a leader has been told and has proposed for a doubling.
@@ -61,6 +61,8 @@ mod tests {
         assert!(!state.delays_merges(0, Stage::Preparing));
         state.order.set_phase(Phase::Flush);
         assert!(state.delays_merges(1_000, Stage::Preparing));
+        state.order.set_phase(Phase::Pause);
+        assert!(state.delays_merges(2_000, Stage::Preparing));
         assert!(state.delays_merges(10_999, Stage::Splitting));
         assert!(!state.delays_merges(11_000, Stage::Splitting));
         assert!(!state.delays_merges(12_000, Stage::Trimming));

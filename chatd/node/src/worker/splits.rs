@@ -220,10 +220,11 @@ impl Worker {
         })
     }
 
-    /// Reports a replica as soon as it has flushed, because the pause has to flush what is written until it begins.
+    /// Reports a flush at once, so that the pause begins before many new writes arrive.
     pub(super) fn report_flush(&self, shard: ShardId, out: &mut Vec<FromWorker>) {
         if let Some(topology) = self.host.topology()
             && topology.split_stage() == Stage::Preparing
+            && self.host.settings().level.get().has(Feature::SplitChecks)
             && shard != SYSTEM
         {
             self.report_replicas(topology, &[shard], out);

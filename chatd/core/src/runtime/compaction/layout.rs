@@ -44,7 +44,7 @@ impl Pending {
     }
 }
 
-/// The runs that a backup or a doubling needs unchanged. Plans that were committed before it still run.
+/// The runs that a backup or a doubling needs unchanged. Plans that are already committed still run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hold {
     /// No new merge takes a run at or before this log index. It is 0 if no run is held.
@@ -120,7 +120,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The same layout, in which the next step respects a backup.
+    /// The same layout, in which the next step respects a hold.
     pub(crate) fn holding(self, hold: Hold) -> Self {
         Self { hold, ..self }
     }

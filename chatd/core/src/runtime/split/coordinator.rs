@@ -23,6 +23,8 @@ const MAX_ABORTS: usize = 3;
 const RETRY_MS: u64 = 10_000;
 /// A split gives up if the cluster is unhealthy or behind for this long. Backups and moves do not count.
 const MAX_WAIT_MS: u64 = 10 * 60_000;
+/// An attempt waits this long for the flushes of followers. The pause needs only a quorum, so a slow one must not prevent it.
+const MAX_FLUSH_WAIT_MS: u64 = 5_000;
 /// A report that is older than this says nothing about the health of its sender.
 const REPORT_AGE_MS: u64 = 2_000;
 /// The shortest interval between changes of the progress, because every node stores each change.
@@ -45,6 +47,8 @@ pub(crate) struct Coordinator {
     pub(crate) precedence: Precedence,
     /// Since when the attempt has waited, or the writes have been paused.
     since_ms: u64,
+    /// When the attempt first ordered a flush.
+    flush_ordered_ms: Option<u64>,
     /// The time of the previous call of `advance`.
     advanced_ms: u64,
     /// The attempts whose pauses were aborted.
@@ -127,6 +131,7 @@ impl Coordinator {
             self.replicas.retain(|_, (of, _)| *of >= attempt);
             self.capacities.retain(|_, it| it.attempt >= attempt);
             self.precedence.begin_attempt();
+            self.flush_ordered_ms = None;
             (self.since_ms, self.next_progress_ms) = (now_ms, now_ms + PROGRESS_INTERVAL_MS);
         }
         if obstacle.is_some() {
@@ -227,7 +232,10 @@ impl Coordinator {
                 });
             }
             (Some(_), _) => {}
-            (None, Phase::Serve) => self.give_order(topology, Phase::Flush),
+            (None, Phase::Serve) => {
+                self.flush_ordered_ms.get_or_insert(now_ms);
+                self.give_order(topology, Phase::Flush);
+            }
             (None, _) => {
                 self.since_ms = now_ms;
                 self.give_order(topology, Phase::Pause);
@@ -352,16 +360,18 @@ impl Coordinator {
     /// Counts the shards that have carried out the order.
     fn count_shards(&self, now_ms: u64, topology: &Topology, tally: &mut Tally) {
         let phase = self.order.phase();
+        let awaits_followers = self
+            .flush_ordered_ms
+            .is_some_and(|ms| now_ms < ms + MAX_FLUSH_WAIT_MS);
         for (shard, placed) in topology.numbered_shards().skip(1) {
             let report = self
                 .shards
                 .get(&ShardId(shard))
                 .filter(|(it, ms)| it.order == self.order && now_ms < ms + REPORT_AGE_MS);
             let is_done = report.is_some_and(|(it, _)| {
+                let mut voters = self.capacities_of(shard, placed);
                 it.is_done
-                    && self
-                        .capacities_of(shard, placed)
-                        .all(|voter| voter.flushed >= it.flush_index)
+                    && (!awaits_followers || voters.all(|voter| voter.flushed >= it.flush_index))
                     && (phase != Phase::Seal || it.placement_revision == placed.reported.revision)
             });
             tally.count(is_done, || match phase {

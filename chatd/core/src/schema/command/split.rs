@@ -17,7 +17,7 @@ pub struct SplitReport {
     /// The revision of a sealed shard's placement, which its child inherits.
     #[prost(uint64, tag = "4")]
     pub placement_revision: u64,
-    /// The log index through which all voters must have flushed before the pause. It is 0 below feature level 6.
+    /// The log index through which the followers should flush too before the pause. It is 0 below feature level 6.
     #[prost(uint64, tag = "5")]
     pub flush_index: u64,
 }

@@ -56,6 +56,8 @@ pub(super) struct Splitter {
     /// The newest order, and the node that gave it.
     order: SplitOrder,
     coordinator: usize,
+    /// Whether a leader's report has named a flush for its followers.
+    has_flush_index: bool,
     /// The steps that have had their chance of a fault, each with its attempt.
     seen: BTreeSet<(u64, Step)>,
     /// The times of the coming faults, each with the node that took the step.
@@ -76,6 +78,7 @@ impl Splitter {
             stage_since_ms: 0,
             order: SplitOrder::default(),
             coordinator: 0,
+            has_flush_index: false,
             seen: BTreeSet::new(),
             strikes: BTreeSet::new(),
             delayed: VecDeque::new(),
@@ -246,6 +249,9 @@ impl World {
                 Outward::Shard(message) => {
                     if let ShardPayload::SplitOrder(order) = message.payload {
                         self.observe_order(at, order);
+                    }
+                    if let ShardPayload::SplitReport(report) = message.payload {
+                        self.splitter.has_flush_index |= report.flush_index > 0;
                     }
                     if let (Carrier::DelaysConfirmations(ms), ShardPayload::OutboxApplied(_)) =
                         (self.carrier, &message.payload)

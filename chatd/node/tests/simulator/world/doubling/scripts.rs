@@ -1,14 +1,20 @@
 //! Doublings with timings that random faults rarely hit.
 
+use chatd_core::base::level::Level;
 use chatd_core::base::plant::{Plant, plant};
 
 use super::*;
 
 /// Two shards on which people have chatted, and which are about to double.
 fn busy(nodes: usize, doublings: u32) -> World {
+    busy_at(Level::SUPPORTED, nodes, doublings)
+}
+
+fn busy_at(first_level: Level, nodes: usize, doublings: u32) -> World {
     let scenario = Scenario {
         shards: 2,
         doublings,
+        first_level,
         ..Scenario::by_hand(1, nodes, &[])
     };
     let mut world = World::new(scenario, None);
@@ -56,15 +62,41 @@ fn without_faults_clients_see_no_error_and_wait_less_than_two_seconds() {
     }
 }
 
+/// From the order to flush on, a node that leads no shard flushes nothing for `ms`. Returns when that ends.
+fn slow_a_follower(world: &mut World, ms: u64) -> u64 {
+    world.chat_until("the flush", |it| it.splitter.order.phase() == Phase::Flush);
+    let follows = |node: &Process| !world.map.shards().any(|it| node.leads(it));
+    let follower = world.nodes.iter().position(follows).unwrap();
+    let until_ms = world.now.mono_ms + ms;
+    world.begin(Fault::SlowFlush, follower, until_ms);
+    until_ms
+}
+
+#[test]
+fn a_follower_that_cannot_flush_does_not_prevent_a_doubling() {
+    let mut world = busy(3, 1);
+    let slow_until_ms = slow_a_follower(&mut world, 8_000);
+    world.until(20_000, false, |it| {
+        (it.map.count() == 2).then(|| "the map never doubles".into())
+    });
+    assert!(world.now.mono_ms < slow_until_ms);
+    finish(&mut world);
+}
+
+#[test]
+fn the_reports_of_level_5_name_no_flush_for_the_followers() {
+    for level in [Level(5), Level(6)] {
+        let mut world = busy_at(level, 3, 1);
+        world.chat_until("the decision", |it| it.map.count() == 4);
+        assert_eq!(world.splitter.has_flush_index, level == Level(6));
+    }
+}
+
 #[test]
 fn the_pause_waits_for_the_flush_of_a_follower_and_no_merge_is_planned_meanwhile() {
     let mut world = busy(3, 1);
     let shards = [ShardId(1), ShardId(2)];
-    world.chat_until("the flush", |it| it.splitter.order.phase() == Phase::Flush);
-    let follows = |node: &Process| !shards.iter().any(|it| node.leads(*it));
-    let follower = world.nodes.iter().position(follows).unwrap();
-    let slow_until_ms = world.now.mono_ms + 1_500;
-    world.begin(Fault::SlowFlush, follower, slow_until_ms);
+    let slow_until_ms = slow_a_follower(&mut world, 1_500);
     world.chat(100);
     let last_merges = |world: &World| shards.map(|it| world.ledger.last_merge(it));
     let before = last_merges(&world);
