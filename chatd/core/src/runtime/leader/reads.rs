@@ -115,15 +115,12 @@ impl<S: ShardStore> Leading<'_, S> {
             };
             return shared.out.tell(attach.session, ToSession::Close(refusal));
         }
-        // An older session of the device that waits for the disk would attach after this one and
-        // replace it. A reattaching session may itself be the older one.
-        if attach.reattach.is_none() && attach.foreground {
-            let mut older = shared.cold_reads.take_attaches(self.state.id, user, device);
-            older.retain(|older| *older != attach.session);
-            for older in older {
-                shared.counters.replaced += 1;
-                shared.out.tell(older, ToSession::Replaced);
-            }
+        // An older attachment that waits for the disk could otherwise finish after this one and replace it.
+        let mut older = shared.cold_reads.take_attaches(self.state.id, &attach);
+        older.retain(|older| *older != attach.session);
+        for older in older {
+            shared.counters.replaced += 1;
+            shared.out.tell(older, ToSession::Replaced);
         }
         let devices = self.state.settings.as_ref().map_or(0, |set| set.devices);
         let lookup = Lookup::Device {

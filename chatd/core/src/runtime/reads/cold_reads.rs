@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use chat_proto::ids::{DeviceId, GroupId, NodeId, SessionId, ShardId, UserId};
+use chat_proto::ids::{GroupId, NodeId, SessionId, ShardId, UserId};
 
 use crate::rpc::session::{Attach, Origin};
 use crate::runtime::dispatch::lookup::Lookup;
@@ -195,15 +195,14 @@ impl ColdReads {
         })
     }
 
-    /// Takes the foreground sessions of a device that wait to attach, because a newer one replaces them.
-    pub(crate) fn take_attaches(
-        &mut self,
-        shard: ShardId,
-        user: UserId,
-        device: DeviceId,
-    ) -> Vec<SessionId> {
-        let same = |attach: &Attach| {
-            attach.identity.user == user && attach.device == device && attach.foreground
+    /// Takes the waiting attachments that a newer one replaces: those of its own session, and for a new foreground
+    /// session those of its device. A reattaching session may be older than the device's others.
+    pub(crate) fn take_attaches(&mut self, shard: ShardId, newer: &Attach) -> Vec<SessionId> {
+        let device = |it: &Attach| (it.identity.user, it.device);
+        let replaces_others = newer.reattach.is_none() && newer.foreground;
+        let same = |it: &Attach| {
+            it.session == newer.session
+                || replaces_others && it.foreground && device(it) == device(newer)
         };
         let warming = self.take(|waiting| {
             waiting.shard == shard

@@ -12,7 +12,9 @@ use crate::rpc::request::{Read, Request, ToShard};
 use crate::rpc::session::{Attach, Identity, Origin, Resume, ToSession};
 use crate::runtime::fixtures::simulated::requests::{group_of, history_get, marks_get, say};
 use crate::runtime::fixtures::simulated::{Faults, Node, nth};
+use crate::runtime::interface::{Effect, ToHost};
 use crate::runtime::reads::cold_reads::{ColdReads, MAX_WAITING, MAX_WARMING};
+use crate::session::Input;
 
 fn history(with: &str) -> Body {
     Body::History(history_get(
@@ -287,6 +289,30 @@ fn a_newer_session_of_a_device_is_not_ended_by_an_older_one_that_waited() {
     assert!(node.frames(older).any(replaced));
 }
 
+#[test]
+fn a_session_that_reattaches_twice_is_served_in_whichever_order_the_readers_finish() {
+    let (mut node, _, bob) = quiet_node(1);
+    node.cool("bob");
+    let mut effects = Vec::new();
+    for _ in 0..2 {
+        node.input(bob, Input::Host(ToSession::Led(node.shard_of("bob"))));
+        node.host.poll(node.now, &mut effects);
+    }
+    let (reads, others): (Vec<_>, _) = effects
+        .into_iter()
+        .partition(|it| matches!(it, Effect::Warm { .. }));
+    assert_eq!(reads.len(), 2);
+    others.into_iter().for_each(|it| node.effect(it));
+    for read in reads.into_iter().rev() {
+        if let Effect::Warm { shard, ticket, .. } = read {
+            node.host.step(node.now, ToHost::Warmed { shard, ticket });
+        }
+    }
+    node.text(bob, 1, "ann", "hello");
+    node.run(200);
+    assert!(matches!(node.answer(bob, 1), Some(Body::Sent(_))));
+}
+
 /// A request of a session that the host does not know.
 fn read(node: &Node, req: u32) -> ToShard {
     let user = UserId::of("default", "bob");
@@ -344,9 +370,7 @@ fn told(node: &mut Node) -> Vec<(SessionId, ToSession)> {
     let mut effects = Vec::new();
     node.host.poll(node.now, &mut effects);
     let told = effects.iter().filter_map(|effect| match effect {
-        crate::runtime::interface::Effect::ToSession { session, message } => {
-            Some((*session, message.clone()))
-        }
+        Effect::ToSession { session, message } => Some((*session, message.clone())),
         _ => None,
     });
     let told = told.collect();
@@ -484,7 +508,7 @@ fn who_asks_for_the_marks_of_a_group_whose_shard_stops_is_told() {
     node.frame(ann, 100, marks());
     node.run(5);
     assert_eq!(node.warming(), 1);
-    let stop = crate::runtime::interface::ToHost::CannotFlush {
+    let stop = ToHost::CannotFlush {
         shard: home(group),
         reason: "its segments cannot be read".to_owned(),
     };
