@@ -47,7 +47,7 @@ pub(crate) struct Coordinator {
     pub(crate) precedence: Precedence,
     /// Since when the attempt has waited, or the writes have been paused.
     since_ms: u64,
-    /// When the attempt first ordered a flush.
+    /// When the attempt first ordered a flush since the last backup or move.
     flush_ordered_ms: Option<u64>,
     /// The time of the previous call of `advance`.
     advanced_ms: u64,
@@ -120,6 +120,7 @@ impl Coordinator {
         let elapsed_ms = now_ms - std::mem::replace(&mut self.advanced_ms, now_ms);
         if other_work(topology, obstacle).is_some() {
             self.since_ms += elapsed_ms;
+            self.flush_ordered_ms = None;
         }
         if (self.order.epoch, self.order.attempt) != (map.epoch, attempt) {
             self.order = SplitOrder {

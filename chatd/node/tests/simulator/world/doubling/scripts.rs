@@ -77,7 +77,7 @@ fn a_follower_that_cannot_flush_does_not_prevent_a_doubling() {
     let mut world = busy(3, 1);
     let slow_until_ms = slow_a_follower(&mut world, 8_000);
     world.until(20_000, false, |it| {
-        (it.map.count() == 2).then(|| "the map never doubles".into())
+        it.is_doubling().then(|| "the children never serve".into())
     });
     assert!(world.now.mono_ms < slow_until_ms);
     finish(&mut world);
