@@ -33,7 +33,7 @@ impl SessionState {
         self.attaching.keys().copied()
     }
 
-    /// Forgets a session whose attach command was refused.
+    /// Forgets a session whose attach command was refused or is outdated.
     pub(super) fn cancel_attach(&mut self, session: SessionId) {
         self.attaching.remove(&session);
     }

@@ -115,6 +115,8 @@ impl<S: ShardStore> Leading<'_, S> {
             };
             return shared.out.tell(attach.session, ToSession::Close(refusal));
         }
+        // A proposed attachment of this session would cancel the read of this one when it is applied.
+        self.leader.sessions.cancel_attach(attach.session);
         // An older attachment that waits for the disk could otherwise finish after this one and replace it.
         let mut older = shared.cold_reads.take_attaches(self.state.id, &attach);
         older.retain(|older| *older != attach.session);

@@ -313,6 +313,25 @@ fn a_session_that_reattaches_twice_is_served_in_whichever_order_the_readers_fini
     assert!(matches!(node.answer(bob, 1), Some(Body::Sent(_))));
 }
 
+#[test]
+fn a_session_that_reattaches_before_its_previous_attachment_commits_is_served() {
+    let (mut node, _, bob) = quiet_node(1);
+    let reattach = |node: &mut Node| {
+        node.input(bob, Input::Host(ToSession::Led(node.shard_of("bob"))));
+        node.run(20);
+    };
+    (node.disk_hangs, node.readers_hang) = (true, true);
+    reattach(&mut node);
+    node.cool("bob");
+    reattach(&mut node);
+    node.disk_hangs = false;
+    node.run(1_500);
+    node.readers_hang = false;
+    node.text(bob, 1, "ann", "hello");
+    node.run(200);
+    assert!(matches!(node.answer(bob, 1), Some(Body::Sent(_))));
+}
+
 /// A request of a session that the host does not know.
 fn read(node: &Node, req: u32) -> ToShard {
     let user = UserId::of("default", "bob");
