@@ -192,10 +192,14 @@ impl<S: ShardStore> Leading<'_, S> {
         else {
             return;
         };
+        let user = attach.identity.user;
+        // The command has removed that device, even if its own session is gone.
+        if let Some(device) = dropped {
+            self.evict(shared, user, device);
+        }
         if !self.take_pending_attach(attach) {
             return;
         }
-        let user = attach.identity.user;
         // The index of the entry being applied, or of the next one if nothing can be written.
         let first = attach
             .reattach
@@ -204,9 +208,6 @@ impl<S: ShardStore> Leading<'_, S> {
         let present = same.and_then(|other| self.leader.delivery.feed(other));
         if present.is_some_and(|present| is_later(present, attach.hello_s, first)) {
             return shared.out.tell(session, ToSession::Replaced);
-        }
-        if let Some(device) = dropped {
-            self.evict(shared, user, device);
         }
         let generation = self.state.generation();
         let inbox_state = InboxState {

@@ -258,6 +258,22 @@ fn one_device_too_many_takes_the_place_of_the_longest_unseen() {
     );
 }
 
+#[test]
+fn a_device_is_evicted_although_the_new_one_has_disconnected() {
+    let mut node = Node::with(1, 1, |host, _| host.limits.devices = 1);
+    let first = node.attach("bob", 1, None);
+    node.disk_hangs = true;
+    let second = node.open(Encoding::Proto);
+    node.frame(second, 0, Body::Hello(Node::hello("bob", 2, None)));
+    node.run(20);
+    node.lose(second);
+    node.run(20);
+    assert_eq!(node.closed(first), None);
+    node.disk_hangs = false;
+    node.run(200);
+    assert_eq!(node.closed(first), Some(Code::Replaced));
+}
+
 /// A device that was evicted or has a new id resumes from the cursor that it presents.
 #[test]
 fn an_unknown_device_gets_its_events_and_no_gap() {
