@@ -160,10 +160,7 @@ impl<S: ShardStore> Leading<'_, S> {
             (Waiter::Nobody, _) => {}
             (waiter, Answer::Refused(refusal)) => {
                 if let Waiter::Attach(waiting) = &waiter {
-                    self.leader
-                        .sessions
-                        .attaching
-                        .remove(&waiting.attach.session);
+                    self.leader.sessions.cancel_attach(waiting.attach.session);
                 }
                 shared.refuse_waiter(waiter, refusal);
             }

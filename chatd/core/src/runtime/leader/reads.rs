@@ -115,7 +115,7 @@ impl<S: ShardStore> Leading<'_, S> {
             };
             return shared.out.tell(attach.session, ToSession::Close(refusal));
         }
-        // A proposed attachment of this session would cancel the read of this one when it is applied.
+        // Applying an older attachment detaches the session, which would cancel this one's read.
         self.leader.sessions.cancel_attach(attach.session);
         // An older attachment that waits for the disk could otherwise finish after this one and replace it.
         let mut older = shared.cold_reads.take_attaches(self.state.id, &attach);

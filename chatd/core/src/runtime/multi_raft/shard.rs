@@ -25,7 +25,7 @@ pub(crate) struct Shard<S: ShardStore> {
     /// On a follower, since when committed entries have waited, and the size of the log at that time.
     pub(super) waits: Option<(u64, u64)>,
     /// The sessions that arrived before the shard serves, at most `MAX_WAITING`.
-    pub(super) early: VecDeque<Attach>,
+    pub(crate) early: VecDeque<Attach>,
     /// The settings that shard 0 sent before this replica led.
     pub(super) received_settings: Option<Settings>,
     /// Queued Raft messages, at most `MAX_INBOUND_MESSAGES`. Raft resends any that are dropped.
@@ -90,10 +90,11 @@ impl<S: ShardStore> Shard<S> {
         self.state.replica.members().node_of(replica)
     }
 
-    /// Whether this is a running follower with no proposal or flush in progress.
+    /// Whether this is a running follower with no attachment, proposal or flush in progress.
     pub(crate) fn is_at_rest(&self) -> bool {
         let state = &self.state;
         self.leader.is_none()
+            && self.early.is_empty()
             && state.stopped.is_none()
             && !state.replica.is_leader()
             && state.unsent.is_empty()

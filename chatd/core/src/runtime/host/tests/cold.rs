@@ -4,13 +4,15 @@ use chat_proto::{
     codec::Encoding,
     error::Code,
     frame::{self, Body},
-    ids::{ConversationId, DeviceId, GroupId, MsgId, SessionId, UserId},
+    ids::{ConversationId, GroupId, MsgId, SessionId, UserId},
 };
 
 use crate::rpc::page::HistoryFrom;
 use crate::rpc::request::{Read, Request, ToShard};
-use crate::rpc::session::{Attach, Identity, Origin, Resume, ToSession};
-use crate::runtime::fixtures::simulated::requests::{group_of, history_get, marks_get, say};
+use crate::rpc::session::{Origin, ToSession};
+use crate::runtime::fixtures::simulated::requests::{
+    attachment, group_of, history_get, marks_get, say,
+};
 use crate::runtime::fixtures::simulated::{Faults, Node, nth};
 use crate::runtime::interface::{Effect, ToHost};
 use crate::runtime::reads::cold_reads::{ColdReads, MAX_WAITING, MAX_WARMING};
@@ -324,8 +326,10 @@ fn a_session_that_reattaches_before_its_previous_attachment_commits_is_served() 
     reattach(&mut node);
     node.cool("bob");
     reattach(&mut node);
+    let applied = |node: &Node| node.host.status()[1].applied;
+    let before = applied(&node);
     node.disk_hangs = false;
-    node.run(1_500);
+    node.run_until(3_000, |node| applied(node) > before);
     node.readers_hang = false;
     node.text(bob, 1, "ann", "hello");
     node.run(200);
@@ -360,23 +364,7 @@ fn attach(node: &Node, number: u64) -> ToShard {
     let mut names = (0..).map(|it| format!("bob {} {it}", number / 100));
     let name = names.find(|name| node.shard_of(name) == shard).unwrap();
     node.cool(&name);
-    let attach = Attach {
-        session: nth(10_000 + number),
-        identity: Identity::of("default", &name),
-        device: DeviceId(10_000 + number),
-        resume: Some(Resume {
-            inbox_seq: 0,
-            marks_version: 0,
-            generation: 0,
-        }),
-        encoding: Encoding::Proto,
-        event_credits: 0,
-        foreground: true,
-        attachment: 1,
-        hello_s: 0,
-        device_name: String::new(),
-        reattach: None,
-    };
+    let attach = attachment(nth(10_000 + number), &name, 10_000 + number);
     ToShard {
         shard,
         epoch: 1,

@@ -27,7 +27,7 @@ use crate::rpc::request::{Request, ToShard};
 use crate::rpc::session::{Origin, ToSession};
 use crate::runtime::dispatch::lookup::Lookup;
 use crate::runtime::fixtures::simulated::nth;
-use crate::runtime::fixtures::simulated::requests::short_read;
+use crate::runtime::fixtures::simulated::requests::{attachment, short_read};
 use crate::runtime::host::Host;
 use crate::runtime::interface::{Effect, HostSettings, ToHost};
 use crate::runtime::multi_raft::leadership_transfer::LeadershipTransfer;
@@ -85,6 +85,16 @@ fn who_waits_for_the_disk_or_follows_a_group_hears_that_others_lead_now() {
         _ => None,
     });
     assert_eq!(told.collect::<Vec<SessionId>>(), [reads, follows, asks]);
+}
+
+/// A snapshot install would drop the attachment without telling its session.
+#[test]
+fn a_deposed_replica_is_at_rest_only_once_it_has_redirected_its_early_sessions() {
+    let (mut shard, mut shared) = one_of_three();
+    shard.early.push_back(attachment(nth(1), "bob", 1));
+    assert!(!shard.is_at_rest());
+    shard.advance(&mut shared);
+    assert!(shard.is_at_rest());
 }
 
 /// Otherwise the session would hold its subscriber slot for ever.
