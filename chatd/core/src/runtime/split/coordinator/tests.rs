@@ -89,3 +89,31 @@ fn backups_renew_neither_the_throttle_nor_the_deadline() {
     });
     assert_eq!((ended_s, throttled_s), (Some(1_200), 59));
 }
+
+/// Plays leaders that obey at once and followers that never flush. Returns when the pause begins.
+fn second_of_the_pause(backup_s: std::ops::Range<u64>) -> Option<u64> {
+    let (mut coordinator, topology) = preparing();
+    (0..60).find(|second| {
+        let now_ms = second * 1_000;
+        report(&mut coordinator, now_ms, 6);
+        let order = coordinator.order;
+        let done = SplitReport {
+            order,
+            is_done: true,
+            flush_index: u64::from(order.phase() == Phase::Flush),
+            ..SplitReport::default()
+        };
+        for shard in topology.map().shards() {
+            coordinator.shard_reported(now_ms, shard, done);
+        }
+        let backup = backup_s.contains(second).then_some("a backup");
+        coordinator.advance(now_ms, &topology, backup);
+        coordinator.order.phase() == Phase::Pause
+    })
+}
+
+#[test]
+fn followers_get_five_seconds_to_flush_and_five_more_after_a_backup() {
+    assert_eq!(second_of_the_pause(0..0), Some(6));
+    assert_eq!(second_of_the_pause(3..20), Some(25));
+}
