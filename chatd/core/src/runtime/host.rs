@@ -170,7 +170,7 @@ impl<S: ShardStore> Host<S> {
         Ok(())
     }
 
-    /// Whether a shard is a follower with no proposal or flush in progress.
+    /// Whether a shard is a follower with no attachment, proposal or flush in progress.
     #[must_use]
     pub fn is_at_rest(&self, shard: ShardId) -> bool {
         self.shards.get(&shard).is_some_and(Shard::is_at_rest)

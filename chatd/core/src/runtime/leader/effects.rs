@@ -5,7 +5,7 @@ use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{Body, Done},
-    ids::{GroupId, ShardId},
+    ids::{GroupId, ShardId, UserId},
 };
 
 use super::{Leader, Leading};
@@ -64,6 +64,13 @@ impl<S: ShardStore> Leading<'_, S> {
             && let Ok(source) = u16::try_from(deliver.source)
         {
             self.leader.outbox.delivery_refused(ShardId(source));
+        }
+        // The command has removed the device, even if nobody waits for its answer any more.
+        if let Command::Attach(attach) = &item.command
+            && let Some(Answer::Attached { dropped, .. }) = effects.answer
+            && let Some(device) = dropped
+        {
+            self.evict(shared, UserId(attach.user), device);
         }
         if let Some(answer) = effects.answer {
             self.answer(shared, waiter, answer, effects.reach);

@@ -185,21 +185,16 @@ impl<S: ShardStore> Leading<'_, S> {
             cursor,
             oldest,
             marks_version,
-            dropped,
             highest_id,
             ..
         } = *answer
         else {
             return;
         };
-        let user = attach.identity.user;
-        // The command has removed that device, even if its own session is gone.
-        if let Some(device) = dropped {
-            self.evict(shared, user, device);
-        }
         if !self.take_pending_attach(attach) {
             return;
         }
+        let user = attach.identity.user;
         // The index of the entry being applied, or of the next one if nothing can be written.
         let first = attach
             .reattach
@@ -297,7 +292,7 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     /// Closes the sessions of a device that was evicted for another one.
-    fn evict(&mut self, shared: &mut Shared, user: UserId, device: DeviceId) {
+    pub(super) fn evict(&mut self, shared: &mut Shared, user: UserId, device: DeviceId) {
         for older in Vec::from_iter(self.leader.delivery.of_device(user, device)) {
             let more = "this user has more devices than the server keeps, and this one was \
                         inactive the longest: connect again to replace another device";

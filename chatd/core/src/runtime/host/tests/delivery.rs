@@ -9,6 +9,7 @@ use chat_proto::{
 
 use crate::runtime::fixtures::simulated::Node;
 use crate::runtime::fixtures::simulated::requests::history_get;
+use crate::runtime::interface::ToHost;
 use crate::schema::command::compaction::LowWaterMark;
 
 fn resumed(node: &Node, session: chat_proto::ids::SessionId) -> Option<Body> {
@@ -259,19 +260,26 @@ fn one_device_too_many_takes_the_place_of_the_longest_unseen() {
 }
 
 #[test]
-fn a_device_is_evicted_although_the_new_one_has_disconnected() {
-    let mut node = Node::with(1, 1, |host, _| host.limits.devices = 1);
-    let first = node.attach("bob", 1, None);
-    node.disk_hangs = true;
-    let second = node.open(Encoding::Proto);
-    node.frame(second, 0, Body::Hello(Node::hello("bob", 2, None)));
-    node.run(20);
-    node.lose(second);
-    node.run(20);
-    assert_eq!(node.closed(first), None);
-    node.disk_hangs = false;
-    node.run(200);
-    assert_eq!(node.closed(first), Some(Code::Replaced));
+fn a_device_is_evicted_although_the_new_one_has_disconnected_or_met_a_full_disk() {
+    for is_full in [false, true] {
+        let mut node = Node::with(1, 1, |host, _| host.limits.devices = 1);
+        let first = node.attach("bob", 1, None);
+        node.disk_hangs = true;
+        let second = node.open(Encoding::Proto);
+        node.frame(second, 0, Body::Hello(Node::hello("bob", 2, None)));
+        node.run(20);
+        if is_full {
+            node.host.step(node.now, ToHost::DiskFull(true));
+        } else {
+            node.lose(second);
+        }
+        node.run(20);
+        assert_eq!(node.closed(first), None);
+        node.host.step(node.now, ToHost::DiskFull(false));
+        node.disk_hangs = false;
+        node.run(200);
+        assert_eq!(node.closed(first), Some(Code::Replaced), "{is_full}");
+    }
 }
 
 /// A device that was evicted or has a new id resumes from the cursor that it presents.

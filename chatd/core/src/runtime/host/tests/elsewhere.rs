@@ -77,6 +77,10 @@ fn who_waits_for_the_disk_or_follows_a_group_hears_that_others_lead_now() {
         .cold_reads
         .warm(SHARD, lookup, Purpose::Answer(origin));
     shard.advance(&mut shared);
+    assert_eq!(redirected(&mut shared), [reads, follows, asks]);
+}
+
+fn redirected(shared: &mut Shared) -> Vec<SessionId> {
     let told = shared.effects().iter().filter_map(|effect| match effect {
         Effect::ToSession {
             session,
@@ -84,7 +88,7 @@ fn who_waits_for_the_disk_or_follows_a_group_hears_that_others_lead_now() {
         } => Some(*session),
         _ => None,
     });
-    assert_eq!(told.collect::<Vec<SessionId>>(), [reads, follows, asks]);
+    told.collect()
 }
 
 /// A snapshot install would drop the attachment without telling its session.
@@ -95,6 +99,7 @@ fn a_deposed_replica_is_at_rest_only_once_it_has_redirected_its_early_sessions()
     assert!(!shard.is_at_rest());
     shard.advance(&mut shared);
     assert!(shard.is_at_rest());
+    assert_eq!(redirected(&mut shared), [nth(1)]);
 }
 
 /// Otherwise the session would hold its subscriber slot for ever.
