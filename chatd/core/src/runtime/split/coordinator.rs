@@ -378,7 +378,7 @@ impl Coordinator {
             tally.count(is_done, || match phase {
                 _ if report.is_none() => format!("no leader of shard {shard} answers"),
                 Phase::Serve => format!("shard {shard} has an outbox backlog or a lagging replica"),
-                Phase::Flush => format!("shard {shard} has not finished its flush"),
+                Phase::Flush => format!("a replica of shard {shard} has not finished its flush"),
                 Phase::Pause | Phase::Seal => format!("shard {shard} has not drained its outboxes"),
             });
         }
