@@ -1,6 +1,6 @@
 //! Searches plain messages at the server and encrypted ones on the device, and merges the results by time.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use chat_proto::search::{Query, QueryError};
 use chat_wire::{
@@ -105,12 +105,21 @@ impl Search {
                 .map_or_else(|| db.listed(u32::MAX), |id| Ok(vec![db.row(id)?]))
         })?;
         for row in rows.iter().filter(|it| it.is_encrypted || link.is_none()) {
+            // A message that is shown as sent may still wait for its event, which has its time. It is among the newest.
+            let accepted = shared.store.read(|db| db.accepted_in(row))?;
+            let accepted: BTreeMap<_, _> = accepted
+                .iter()
+                .map(|it| (it.stored.id(), &it.stored))
+                .collect();
+            let found = accepted.values().copied().filter(matches);
+            local.extend(found.map(|it| (u64::MAX, it.id(), row.id)));
             let mut below = Some(i64::MAX);
             while let Some(top) = below {
                 let some = shared
                     .store
                     .read(|db| db.newest(row, 0, 0..=top, SCANNED_AT_ONCE))?;
-                local.extend(some.iter().filter(matches).map(hit));
+                let others = some.iter().filter(|it| !accepted.contains_key(&it.id()));
+                local.extend(others.filter(matches).map(hit));
                 below = some.get(SCANNED_AT_ONCE as usize - 1).map(|it| it.id() - 1);
                 tokio::task::yield_now().await;
             }
@@ -188,12 +197,46 @@ impl State {
                         match remote {
                             Some(_) if renderer.row.is_encrypted => Ok(None),
                             Some(stored) => Ok(renderer.entries([stored])?.pop()),
-                            None => renderer.by_id(id),
+                            None => renderer.stored_or_accepted(id),
                         }
                     })?
                     .filter(|it| !matches!(it.content, Content::Deleted | Content::Blocked)),
             );
         }
         Ok(Some(found).filter(|it| !it.is_empty()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Chat, ChatOptions};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_accepted_message_is_found_before_its_event_arrives() -> anyhow::Result<()> {
+        let (folder, silent) = (
+            tempfile::tempdir()?,
+            std::net::TcpListener::bind("127.0.0.1:0")?,
+        );
+        let options = ChatOptions::new(
+            format!("ws://{}", silent.local_addr()?),
+            "dev:ana".to_owned(),
+        );
+        let chat = Chat::open(&folder.path().to_string_lossy(), "ana", options).await?;
+        let ben = chat.direct("ben").await?;
+        for text in ["needle 1", "needle 2", "hay", "needle that waits"] {
+            chat.send(ben, text).await?;
+        }
+        chat.shared.store.write(|db| {
+            let mut answered = db.unsent()?.into_iter().zip(1..=3);
+            answered.try_for_each(|(item, id)| db.store_answer(item.number(), Ok(id)))
+        })?;
+        let query = SearchQuery {
+            words: "needle".into(),
+            ..SearchQuery::default()
+        };
+        let page = chat.search(query).await?.next().await?.unwrap_or_default();
+        assert_eq!(Vec::from_iter(page.iter().map(|it| it.id)), [2, 1]);
+        Ok(())
     }
 }

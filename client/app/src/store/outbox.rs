@@ -153,6 +153,14 @@ impl Db<'_> {
         self.bodies("SELECT body FROM outbox WHERE state = 'sent'", ())
     }
 
+    /// The messages that the server has accepted, and whose events have not arrived.
+    pub(crate) fn accepted_in(&self, row: &Row) -> Result<Vec<Item>> {
+        self.bodies(
+            "SELECT body FROM outbox WHERE conversation = ? AND target = 0 AND state = 'sent'",
+            [row.key()],
+        )
+    }
+
     pub(crate) fn queued_count(&self) -> Result<u32> {
         Ok(self
             .column("SELECT count(*) FROM outbox WHERE state = 'queued'", ())?

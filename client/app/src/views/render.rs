@@ -40,6 +40,16 @@ impl<'a> Renderer<'a> {
         Ok(self.entries(self.db.stored(&self.row, id)?)?.pop())
     }
 
+    /// Like `by_id`, but also finds a message of the user whose event has not arrived.
+    pub(crate) fn stored_or_accepted(&self, id: i64) -> Result<Option<Entry>> {
+        if let Some(stored) = self.db.stored(&self.row, id)? {
+            return self.entry(stored, None);
+        }
+        let mut accepted = self.db.accepted_in(&self.row)?.into_iter();
+        let item = accepted.find(|it| it.stored.id() == id);
+        item.map_or(Ok(None), |it| self.queued_entry(it))
+    }
+
     /// The entries, except for those that the user is deleting for themselves.
     pub(crate) fn entries(&self, all: impl IntoIterator<Item = Stored>) -> Result<Vec<Entry>> {
         all.into_iter()
