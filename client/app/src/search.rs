@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use chat_proto::search::{Query, QueryError};
 use chat_wire::{
     frame::content::Kind,
-    ids::{ConversationId, UserId},
+    ids::{ConversationId, MsgId, UserId},
 };
 use tokio::sync::Mutex;
 
@@ -52,8 +52,8 @@ pub struct Search {
     is_local: bool,
 }
 
-/// When a message was sent or edited, its id, and its conversation.
-type Hit = (u64, i64, u64);
+/// When a message was sent or edited, its id, its conversation, and its number in the outbox.
+type Hit = (u64, i64, u64, i64);
 
 fn hit(stored: &Stored) -> Hit {
     let event = &stored.entry.event;
@@ -61,6 +61,7 @@ fn hit(stored: &Stored) -> Hit {
         event.ts_ms.max(event.edited_ms),
         event.msg_id,
         event.conversation,
+        stored.outbox_number,
     )
 }
 
@@ -105,14 +106,16 @@ impl Search {
                 .map_or_else(|| db.listed(u32::MAX), |id| Ok(vec![db.row(id)?]))
         })?;
         for row in rows.iter().filter(|it| it.is_encrypted || link.is_none()) {
-            // A message that is shown as sent may still wait for its event, which has its time. It is among the newest.
+            // A message that is shown as sent stays in the outbox until its event arrives. Its id holds the server's time.
             let accepted = shared.store.read(|db| db.accepted_in(row))?;
             let accepted: BTreeMap<_, _> = accepted
                 .iter()
                 .map(|it| (it.stored.id(), &it.stored))
                 .collect();
             let found = accepted.values().copied().filter(matches);
-            local.extend(found.map(|it| (u64::MAX, it.id(), row.id)));
+            local.extend(
+                found.map(|it| (MsgId(it.id()).unix_ms(), it.id(), row.id, it.outbox_number)),
+            );
             let mut below = Some(i64::MAX);
             while let Some(top) = below {
                 let some = shared
@@ -185,7 +188,8 @@ impl State {
                 continue;
             }
             let remote = self.remote.pop_if(|it| Some(&hit(it)) > self.local.last());
-            let Some((_, id, conversation)) = remote.as_ref().map(hit).or_else(|| self.local.pop())
+            let Some((_, id, conversation, number)) =
+                remote.as_ref().map(hit).or_else(|| self.local.pop())
             else {
                 break;
             };
@@ -197,7 +201,7 @@ impl State {
                         match remote {
                             Some(_) if renderer.row.is_encrypted => Ok(None),
                             Some(stored) => Ok(renderer.entries([stored])?.pop()),
-                            None => renderer.stored_or_accepted(id),
+                            None => renderer.stored_or_accepted(id, number),
                         }
                     })?
                     .filter(|it| !matches!(it.content, Content::Deleted | Content::Blocked)),
@@ -210,7 +214,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Chat, ChatOptions};
+    use crate::{Chat, ChatOptions, store::records::id_at};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_accepted_message_is_found_before_its_event_arrives() -> anyhow::Result<()> {
@@ -224,19 +228,36 @@ mod tests {
         );
         let chat = Chat::open(&folder.path().to_string_lossy(), "ana", options).await?;
         let ben = chat.direct("ben").await?;
-        for text in ["needle 1", "needle 2", "hay", "needle that waits"] {
+        for text in ["needle", "needle", "needle", "hay", "a needle that waits"] {
             chat.send(ben, text).await?;
         }
-        chat.shared.store.write(|db| {
-            let mut answered = db.unsent()?.into_iter().zip(1..=3);
-            answered.try_for_each(|(item, id)| db.store_answer(item.number(), Ok(id)))
-        })?;
+        let (store, ids) = (
+            &chat.shared.store,
+            [1, 2, 3, 4].map(|ms| id_at(1_800_000_000_000 + ms)),
+        );
+        let items = store.read(|db| db.unsent())?;
+        for (item, id) in items.iter().zip(ids) {
+            store.write(|db| db.store_answer(item.number(), Ok(id)))?;
+        }
+        let arrives = |at: usize| {
+            let mut stored = items[at].stored.clone();
+            let event = &mut stored.entry.event;
+            (event.msg_id, event.ts_ms) = (ids[at], MsgId(ids[at]).unix_ms());
+            store.write(|db| db.change(ben, |row| db.store_current(row, stored)))
+        };
+        // A page of history overtakes the events, and another one arrives during the search.
+        arrives(1)?;
         let query = SearchQuery {
             words: "needle".into(),
             ..SearchQuery::default()
         };
-        let page = chat.search(query).await?.next().await?.unwrap_or_default();
-        assert_eq!(Vec::from_iter(page.iter().map(|it| it.id)), [2, 1]);
+        let search = chat.search(query).await?;
+        arrives(2)?;
+        let page = search.next().await?.unwrap_or_default();
+        assert_eq!(
+            Vec::from_iter(page.iter().map(|it| it.id)),
+            [ids[2], ids[1], ids[0]]
+        );
         Ok(())
     }
 }

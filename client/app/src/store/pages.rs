@@ -103,7 +103,7 @@ impl Db<'_> {
     }
 
     /// Stores a copy from an answer, unless the stored one includes more operations.
-    pub(super) fn store_current(&self, row: &mut Row, new: Stored) -> Result<()> {
+    pub(crate) fn store_current(&self, row: &mut Row, new: Stored) -> Result<()> {
         let version = (!row.is_unversioned(&new.entry.event)).then_some(new.entry.event.as_of_seq);
         self.store_copy(row, new, |row, old| {
             row.is_unversioned(&old.entry.event) || version >= Some(old.entry.event.as_of_seq)

@@ -40,13 +40,13 @@ impl<'a> Renderer<'a> {
         Ok(self.entries(self.db.stored(&self.row, id)?)?.pop())
     }
 
-    /// Like `by_id`, but also finds a message of the user whose event has not arrived.
-    pub(crate) fn stored_or_accepted(&self, id: i64) -> Result<Option<Entry>> {
+    /// Like `by_id`, but falls back to the outbox item with this number, whose event has not arrived.
+    pub(crate) fn stored_or_accepted(&self, id: i64, number: i64) -> Result<Option<Entry>> {
         if let Some(stored) = self.db.stored(&self.row, id)? {
             return self.entry(stored, None);
         }
-        let mut accepted = self.db.accepted_in(&self.row)?.into_iter();
-        let item = accepted.find(|it| it.stored.id() == id);
+        let item = self.db.outbox_item(number)?;
+        let item = item.filter(|it| it.is_sent && it.stored.id() == id);
         item.map_or(Ok(None), |it| self.queued_entry(it))
     }
 

@@ -7,6 +7,7 @@ import kotlinx.coroutines.CoroutineStart.UNDISPATCHED
 import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.awaitCancellation
 import kotlinx.coroutines.cancelAndJoin
+import kotlinx.coroutines.delay
 import kotlinx.coroutines.flow.collect
 import kotlinx.coroutines.flow.first
 import kotlinx.coroutines.flow.map
@@ -90,7 +91,7 @@ class ChatTest {
         open("gil").use { chat ->
             val (peer, texts) = chat.direct("hal") to List(55) { "needle $it" }
             (texts + "hay").forEach { chat.send(peer, it) }
-            chat.awaitEntry(peer) { it.text == "hay" && it.unsent == null }
+            while (chat.outbox().isNotEmpty()) delay(10)
             val found = chat.searchResults(SearchQuery("needle", isLocal = true)).toList()
             assertEquals(texts.asReversed(), found.map(Entry::text))
         }
