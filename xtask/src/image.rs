@@ -155,6 +155,7 @@ impl Options {
     }
 
     /// Writes chatd, chatctl and their licences into `NAME.tar.gz`, which unpacks into the folder `NAME`.
+    /// It refuses programs that need a library of the compiler.
     pub(crate) fn write_binaries(&self, folder: &Path, name: &str) -> Result<()> {
         let inside = Path::new(name);
         let programs = ["chatd", "chatctl"];
@@ -163,6 +164,7 @@ impl Options {
             .map(|(name, file)| (inside.join(name), file))
             .collect();
         for program in programs {
+            rootfs::shared_libraries(&self.program(program))?;
             let data = rootfs::stripped(&self.program(program))?;
             files.insert(inside.join(program), (0o755, data));
         }

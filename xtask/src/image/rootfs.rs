@@ -14,6 +14,7 @@ use super::{
     licenses,
     oci::{Files, USER},
 };
+use crate::steps::stdout;
 
 /// The folder of an image's licence texts.
 pub(super) const LICENSES: &str = "usr/share/licenses";
@@ -80,20 +81,68 @@ pub(super) fn stripped(program: &Path) -> Result<Vec<u8>> {
     Ok(data)
 }
 
-/// The libraries and the dynamic loader, by absolute path. A static program has none.
-fn shared_libraries(program: &Path) -> Result<Vec<String>> {
-    let output = Command::new("ldd")
+/// The libraries and the dynamic loader of a program, by absolute path. It fails unless the distribution's own
+/// libraries can run the program.
+///
+/// The loader searches only its built-in folders, as it does in an image and on a machine without the compiler. Its cache
+/// or the program's `RUNPATH` could lead to the compiler's copy of `libgcc_s`, which belongs to no package.
+pub(super) fn shared_libraries(program: &Path) -> Result<Vec<String>> {
+    let mut loader = Command::new("ld.so");
+    loader
+        .args(["--inhibit-cache", "--inhibit-rpath", "", "--list"])
         .arg(program)
         .env_remove("LD_LIBRARY_PATH")
-        .env_remove("LD_PRELOAD")
-        .output()
-        .context("cannot run ldd")?;
-    let listing = String::from_utf8_lossy(&output.stdout);
-    ensure!(
-        !listing.contains("not found"),
-        "{} needs a library that is not installed:\n{listing}",
-        program.display()
-    );
+        .env_remove("LD_PRELOAD");
+    let listing = stdout(&mut loader).with_context(|| {
+        format!(
+            "{} does not run with the distribution's libraries alone",
+            program.display()
+        )
+    })?;
     let paths = listing.split_whitespace().filter(|it| it.starts_with('/'));
     Ok(paths.map(str::to_owned).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compiles a program that needs the library `name`, and that finds a private copy of it through `RUNPATH`.
+    fn program_with_private_library(folder: &Path, name: &str, main: &str) -> PathBuf {
+        fs::write(folder.join("library.c"), "int own(void) { return 0; }").unwrap();
+        fs::write(folder.join("versions"), "PRIVATE_1 { global: own; };").unwrap();
+        fs::write(folder.join("main.c"), main).unwrap();
+        let script = format!(
+            "cc -shared -Wl,-soname,{name},--version-script=versions -o {name} library.c &&
+             cc main.c -Wl,--no-as-needed,-rpath,\"$PWD\" ./{name} -o program && ./program"
+        );
+        stdout(Command::new("sh").args(["-c", &script]).current_dir(folder)).unwrap();
+        folder.join("program")
+    }
+
+    #[test]
+    fn an_image_has_the_distribution_s_libgcc_instead_of_the_compiler_s() {
+        let folder = tempfile::tempdir().unwrap();
+        let program = program_with_private_library(folder.path(), "libgcc_s.so.1", "int main() {}");
+        let files = collect(&[program]).unwrap();
+        let mut paths = files.keys();
+        let libgcc = paths.find(|it| it.ends_with("libgcc_s.so.1")).unwrap();
+        assert!(
+            ["lib", "lib64", "usr/lib", "usr/lib64"]
+                .iter()
+                .any(|it| libgcc.starts_with(it)),
+            "{libgcc:?}"
+        );
+    }
+
+    #[test]
+    fn a_program_that_needs_the_compiler_s_libraries_is_refused() {
+        for name in ["libgcc_s.so.1", "libprivate.so"] {
+            let folder = tempfile::tempdir().unwrap();
+            let main = "int own(void); int main() { return own(); }";
+            let program = program_with_private_library(folder.path(), name, main);
+            let error = format!("{:#}", shared_libraries(&program).unwrap_err());
+            assert!(error.contains(name), "{error}");
+        }
+    }
 }
