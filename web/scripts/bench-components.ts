@@ -15,7 +15,7 @@ import { Server, temporaryDirectory, WEB } from "../tests/support/server.js";
 import { numbered, until } from "../tests/support/waiting.js";
 
 /** The default is 0.1.5. */
-const RELEASE = process.argv[2] ?? "c17f8750";
+const RELEASE = process.argv[2] ?? "3b3db29e";
 const ROUNDS = Number(process.env.ROUNDS ?? 3);
 const KEYS = "that is just what I meant to say";
 /** A busy channel has this many messages a second, each sent by itself, from this many viewers. */

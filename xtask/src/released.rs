@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The commit of the previous release.
-pub(crate) const PREVIOUS: &str = "c17f8750";
+pub(crate) const PREVIOUS: &str = "3b3db29e";
 
 /// Returns a folder with the sources of a commit.
 pub(crate) fn export(commit: &str) -> Result<PathBuf> {

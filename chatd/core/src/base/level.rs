@@ -34,7 +34,7 @@ impl Level {
     /// The level of the releases that had no feature levels. The levels 1 and 2 do not exist.
     pub const INITIAL: Self = Self(0);
     /// The highest level that this binary supports.
-    pub const SUPPORTED: Self = Self(6);
+    pub const SUPPORTED: Self = Self(7);
 
     /// Whether a feature may be used at this level.
     #[must_use]
@@ -61,7 +61,8 @@ impl Level {
             3 => 7,
             4 => 8,
             5 => 9,
-            6.. => 10,
+            6 => 10,
+            7.. => 11,
         }
     }
 }

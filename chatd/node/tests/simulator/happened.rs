@@ -58,6 +58,7 @@ events! {
     FinalizedFromInitial: "a finalization from the initial level",
     FinalizedFromLevel3: "a finalization from level 3",
     FinalizedFromLevel4: "a finalization from level 4",
+    FinalizedFromLevel5: "a finalization from level 5",
     FinalizedFromReleased: "a finalization from the level of the previous release",
     OldNodeRefused: "an old node that a finalized one refuses",
     LearnerAdded: "a learner that is added",

@@ -10,11 +10,13 @@ use chatd_core::base::level::Level;
 use crate::chance::Chance;
 
 /// The feature level of the previous release.
-const RELEASED_LEVEL: Level = Level(5);
+const RELEASED_LEVEL: Level = Level(6);
 /// The first feature level above the initial one.
 pub(crate) const LEVEL_3: Level = Level(3);
 /// The feature level of version 0.1.4.
 pub(crate) const LEVEL_4: Level = Level(4);
+/// The feature level of version 0.1.5.
+pub(crate) const LEVEL_5: Level = Level(5);
 
 /// The shards double in the runs from this seed on.
 pub(crate) const FIRST_DOUBLING_SEED: u64 = 1_000_000;
@@ -137,7 +139,7 @@ pub(crate) struct Scenario {
     /// So long a connection may be silent before its ends give it up.
     pub(crate) silent_ms: u64,
     /// The feature level at which the run begins. Of eleven seeds, one is upgraded from the initial level,
-    /// one from level 3, and one from level 4 or that of the previous release.
+    /// one from level 3, and one from level 4, level 5 or that of the previous release.
     pub(crate) first_level: Level,
     /// The app of the simulated users has a webhook endpoint. About one seed in four has one.
     pub(crate) webhooks: bool,
@@ -175,6 +177,7 @@ impl Scenario {
             8 | 19 => Level::INITIAL,
             9 => LEVEL_4,
             10 | 21 => LEVEL_3,
+            20 if seed % 66 == 64 => LEVEL_5,
             20 => RELEASED_LEVEL,
             _ => Level::SUPPORTED,
         };

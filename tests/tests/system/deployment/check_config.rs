@@ -106,7 +106,7 @@ fn each_mistake_is_one_plain_line_that_names_the_setting() -> Result<()> {
 
 #[test]
 fn a_required_feature_level_passes_only_if_this_version_supports_it() -> Result<()> {
-    for (level, code) in [("6", 0), ("7", 2)] {
+    for (level, code) in [("7", 0), ("8", 2)] {
         let output = Command::new(binary("chatd")?)
             .args(["--require-level", level, "--check-config", "--dev"])
             .output()?;

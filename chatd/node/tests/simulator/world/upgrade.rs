@@ -19,7 +19,7 @@ use chatd_core::schema::rows::family;
 use super::*;
 use crate::{
     process::all_rows,
-    scenario::{LEVEL_3, LEVEL_4},
+    scenario::{LEVEL_3, LEVEL_4, LEVEL_5},
 };
 
 /// The highest kind of command that the initial level has.
@@ -32,6 +32,8 @@ const LEVEL_3_KINDS: [u8; 20] = [
 const LEVEL_4_KINDS: [u8; 8] = [70, 72, 73, 74, 75, 76, 77, 78];
 /// The further kinds that level 5 has.
 const LEVEL_5_KINDS: [u8; 4] = [80, 81, 82, 83];
+/// The further kinds that level 6 has.
+const LEVEL_6_KINDS: [u8; 1] = [65];
 /// The mean time between two restarts that may change a node's version.
 const RESTART_INTERVAL_MS: u64 = 2_000;
 /// The same for old nodes once finalization is due, and for all nodes while a request is under way.
@@ -133,6 +135,7 @@ impl World {
                 Level::INITIAL => Event::FinalizedFromInitial,
                 LEVEL_3 => Event::FinalizedFromLevel3,
                 LEVEL_4 => Event::FinalizedFromLevel4,
+                LEVEL_5 => Event::FinalizedFromLevel5,
                 _ => Event::FinalizedFromReleased,
             });
         }
@@ -273,6 +276,7 @@ fn is_readable_at(level: Level, batch: &command::Batch) -> bool {
                 || LEVEL_3_KINDS.contains(&other.kind())
                 || (level > LEVEL_3 && LEVEL_4_KINDS.contains(&other.kind()))
                 || (level > LEVEL_4 && LEVEL_5_KINDS.contains(&other.kind()))
+                || (level > LEVEL_5 && LEVEL_6_KINDS.contains(&other.kind()))
         }
     };
     let mut items = batch.items.iter();
