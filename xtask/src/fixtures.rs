@@ -1,15 +1,15 @@
-//! `cargo xtask fixtures`: writes the stored data and the API table that later versions are tested against.
+//! `cargo xtask fixtures`: writes the stored data that later versions are tested against.
 
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Command, ExitCode, Stdio},
+    process::{Command, ExitCode},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 
 use crate::{
-    npm, released, root, semver_checks,
+    npm, released, root,
     steps::{campaign, cargo, must_pass},
 };
 
@@ -24,11 +24,6 @@ pub(crate) enum Kind {
     Doubled(Release),
     /// The stores and the recovery archives of the TypeScript SDK and of chat-app.
     Sdk(Release),
-    /// The tables of the public Rust types and signatures.
-    Api {
-        /// The release's commit.
-        commit: String,
-    },
     /// The WAL and manifest samples of the storage engine's current format.
     Log,
 }
@@ -48,7 +43,6 @@ pub(crate) fn run(kind: &Kind) -> Result<ExitCode> {
         Kind::Cluster(release) => release.write_data("write_fixtures"),
         Kind::Doubled(release) => release.write_data("features::doubled::write_fixtures"),
         Kind::Sdk(release) => release.write_sdk(),
-        Kind::Api { commit } => write_api(commit),
         Kind::Log => must_pass(
             "write the samples",
             &mut campaign("suite", "versions::write_the_samples"),
@@ -104,35 +98,6 @@ fn build_app_writer(sources: &Path) -> Result<()> {
     let mut build = cargo(&["build", "--locked", "--target-dir=target"]);
     build.args(["--package=chat-app", "--example=fixture"]);
     must_pass("build the writer", build.current_dir(sources))
-}
-
-/// `chat-app` has a table of its own, because `cargo xtask test` does not compile that crate.
-fn write_api(commit: &str) -> Result<()> {
-    let crates = semver_checks::describe(&released::export(commit)?, commit)?;
-    let (app, others): (Vec<_>, Vec<_>) = crates
-        .into_iter()
-        .partition(|it| it.ends_with("chat_app.json"));
-    write_table(commit, "api.rs", &others)?;
-    write_table(commit, "app-api.rs", &app)
-}
-
-/// Writes the lines that the tables of other releases lack.
-fn write_table(commit: &str, name: &str, crates: &[PathBuf]) -> Result<()> {
-    let file = fixture_folder(commit)?.join(name);
-    ensure!(
-        !file.exists(),
-        "{} exists, and never changes",
-        file.display()
-    );
-    let table = Command::new("python3")
-        .arg(root().join("tests/tests/old_data/freeze_api.py"))
-        .arg(&file)
-        .args(crates)
-        .stderr(Stdio::inherit())
-        .output()
-        .context("python3 does not start")?;
-    ensure!(table.status.success(), "freeze_api.py failed");
-    Ok(fs::write(file, table.stdout)?)
 }
 
 /// Creates and returns the folder of a release's fixtures.

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// This version reads the rustdoc JSON of the pinned toolchain.
-const CARGO_SEMVER_CHECKS: &str = "0.51.0";
+const CARGO_SEMVER_CHECKS: &str = "0.52.0";
 const STABLE_CRATES: [&str; 8] = [
     "chat-wire",
     "chat-admin",
@@ -55,7 +55,7 @@ pub(crate) fn run() -> Result<ExitCode> {
 }
 
 /// Returns files with the rustdoc JSON of the stable crates in `sources`.
-pub(crate) fn describe(sources: &Path, label: &str) -> Result<Vec<PathBuf>> {
+fn describe(sources: &Path, label: &str) -> Result<Vec<PathBuf>> {
     // In one directory, cargo would confuse two trees that have the same version.
     let folder = target().join("semver").join(label);
     let mut doc = cargo(&["doc", "--locked", "--lib", "--no-deps", "--all-features"]);

@@ -2,8 +2,7 @@
 //!
 //! `api.rs` has a struct literal or an exhaustive match for each public type of the stable crates. It
 //! also pins the types of fields, constants and functions, which cargo-semver-checks does not compare.
-//! `cargo xtask fixtures api` writes that table for another release. An error here means that the change must become
-//! an addition: see `docs/decisions/0060-released-rust-types-are-frozen.md`.
+//! An error here means that the change must become an addition: see `docs/decisions/0060-released-rust-types-are-frozen.md`.
 //!
 //! A table omits the lines of earlier tables. `client/app/tests/app/stored.rs` compiles that of `chat-app`.
 
