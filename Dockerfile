@@ -1,8 +1,8 @@
 # Builds the same two images as `cargo xtask image`, with a container engine:
-#   docker build --target chatd --tag localhost/chatd:0.1.6 .
-#   docker build --target chat-operator --tag localhost/chat-operator:0.1.6 .
+#   docker build --target chatd --tag localhost/chatd:0.1.7 .
+#   docker build --target chat-operator --tag localhost/chat-operator:0.1.7 .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo xtask image

@@ -7,7 +7,7 @@ replicas: 3
 
 # The tag of the chatd image. If it is empty, the cluster keeps the default that the operator had
 # when the cluster was created. Upgrading this chart therefore restarts no pod.
-# version: "0.1.6"
+# version: "0.1.7"
 image: {}
 #  repository: registry.example.com/chat/chatd
 #  pullPolicy: IfNotPresent

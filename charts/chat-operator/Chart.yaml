@@ -2,8 +2,8 @@ apiVersion: v2
 name: chat-operator
 description: The Kubernetes operator that runs chatd clusters from ChatCluster resources.
 type: application
-version: 0.1.6
-appVersion: "0.1.6"
+version: 0.1.7
+appVersion: "0.1.7"
 kubeVersion: ">=1.33.0-0"
 keywords:
   - chat

@@ -1,7 +1,6 @@
 //! What the daemon needs of its machine: clocks, memory, file descriptors, private files and TLS certificates, and the
 //! watchdog of its threads.
 
-pub(crate) mod allocator;
 pub(crate) mod clock;
 pub(crate) mod file_descriptors;
 pub(crate) mod grace;

@@ -19,7 +19,6 @@ mod shards;
 pub mod telemetry;
 mod workers;
 
-pub use base::allocator::return_freed_memory;
 pub use edge::overload::monitor::anonymous_bytes;
 pub use object_storage::backup::offline::{list_backups, verify_backup};
 pub use object_storage::backup_format::encryption::BackupKeyError;

@@ -3,7 +3,7 @@
 
 use std::hint;
 
-use chatd::{anonymous_bytes, return_freed_memory};
+use chatd::anonymous_bytes;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -14,6 +14,6 @@ fn freed_memory_is_returned_at_once() {
     let frames = hint::black_box(frames);
     let full = anonymous_bytes().unwrap();
     drop(frames);
-    return_freed_memory();
+    mimalloc::collect(true);
     assert!(anonymous_bytes().unwrap() < full / 2);
 }

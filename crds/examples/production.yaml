@@ -4,7 +4,7 @@ kind: ChatCluster
 metadata:
   name: chat-production
 spec:
-  version: 0.1.6
+  version: 0.1.7
   image:
     repository: registry.example.com/chatd
     pullSecrets:

@@ -27,7 +27,7 @@ const ROW_BYTES: usize = 200;
 const HEADER_BYTES: usize = 128;
 
 /// The header of a row, or `None` if the shard has no such row.
-type Cached = Option<SmallVec<[u8; 32]>>;
+type Cached = Option<SmallVec<u8, 32>>;
 
 /// The bytes that the shards of a node share evenly. Each cache holds one reference.
 pub(crate) type RowBudget = Arc<AtomicUsize>;
@@ -70,7 +70,7 @@ impl HotRows {
     /// Remembers the result of a read that missed the cache.
     pub(crate) fn insert(&mut self, key: Key, row: Option<&Row>) {
         if row.is_none_or(|row| row.body.is_none() && row.header.len() <= HEADER_BYTES) {
-            self.keep(key, row.map(|row| SmallVec::from_slice(&row.header)));
+            self.keep(key, row.map(|row| SmallVec::from(&row.header[..])));
         }
     }
 
@@ -79,7 +79,7 @@ impl HotRows {
         match value {
             _ if !Self::covers(key) => {}
             Some(value) if value.body.is_none() && value.header.len() <= HEADER_BYTES => {
-                self.keep(*key, Some(SmallVec::from_slice(&value.header)));
+                self.keep(*key, Some(SmallVec::from(&value.header[..])));
             }
             _ => {
                 self.young.remove(key);

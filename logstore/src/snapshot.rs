@@ -218,7 +218,7 @@ impl SegmentList {
                 .last()
                 .is_none_or(|last| order(last) < order(&meta));
             let is_its_own = meta.name.position <= position && meta.shipped_with.is_none();
-            segments.push(Some(meta).filter(|_| is_next && is_its_own)?);
+            segments.push((is_next && is_its_own).then_some(meta)?);
         }
         input.0.is_empty().then_some(Self {
             position,

@@ -117,7 +117,10 @@ async fn serve_admin_port(fake: Fake, listener: TcpListener, ip: String) -> Resu
     let entry = |name: &str| BASE64_STANDARD.decode(text(&secret["data"][name]));
     let certificate = CertificateDer::from_pem_slice(&entry("tls.crt")?)?;
     let key = PrivateKeyDer::from_pem_slice(&entry("tls.key")?)?;
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth();
     let tls = TlsAcceptor::from(Arc::new(config.with_single_cert(vec![certificate], key)?));
     loop {
         let (stream, _) = listener.accept().await?;

@@ -25,6 +25,7 @@ pub mod scratch;
 pub mod size;
 pub mod skip;
 pub mod socket;
+pub mod tls;
 pub mod token;
 pub mod wait;
 pub mod websocket;

@@ -1,8 +1,6 @@
 //! An asynchronous client on tokio-websockets, which shares only the schema with the server. It panics if the
 //! node does not answer.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
@@ -248,10 +246,7 @@ pub fn tls_roots(data: &Path) -> rustls::RootCertStore {
 
 /// Trusts the node's own certificate.
 pub fn tls_config(data: &Path, alpn: &[&[u8]]) -> rustls::ClientConfig {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let mut config = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
+    let mut config = crate::tls::client()
         .with_root_certificates(tls_roots(data))
         .with_no_client_auth();
     config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();

@@ -5,6 +5,7 @@
 
 mod api_fuzz;
 mod bindings;
+mod checksum;
 mod cluster;
 mod e2e;
 mod fixtures;
@@ -70,7 +71,7 @@ enum Command {
     Lifecycle(lifecycle::Arguments),
     /// Races 1,000 MLS commits on three nodes while leaders are killed, and fails on a fork.
     Mls,
-    /// Tests the Kotlin SDK. It needs JDK 17 and Maven.
+    /// Tests the Kotlin SDK. It needs JDK 25 and Maven 3.10.
     Kotlin,
     /// Tests the Swift SDK. It needs Swift 6, which root gets in a Debian chroot.
     Swift,

@@ -10,7 +10,7 @@ use crate::{
 
 /// The versions that were tried with `deny.toml` and the pinned toolchain: cargo's own, and the one that conda-forge has
 /// compiled.
-const CARGO_DENY: &str = "0.20.2";
+const CARGO_DENY: &str = "0.22.3";
 const COMPILED_CARGO_DENY: &str = "0.19.0";
 
 /// A Debian package, and a program with arguments that succeeds if the package is installed.

@@ -8,16 +8,15 @@ use std::{
 
 use crate::{root, steps::step};
 
-/// The oldest Node.js that Vite and eslint support, as major and minor version.
-const OLDEST_NODE: (u32, u32) = (20, 19);
+/// The major version of Node.js that `web/package.json` requires.
+const OLDEST_NODE: u32 = 26;
 
 /// Says how to install Node.js and npm, if they are missing or too old.
 pub(crate) fn missing() -> Option<String> {
     let has_npm = crate::steps::answers("npm", &["--version"]);
-    let (major, minor) = OLDEST_NODE;
     (!has_npm || node_version().is_none_or(|version| version < OLDEST_NODE)).then(|| {
         format!(
-            "Node.js {major}.{minor} or later is needed, with npm: install it, for example with `nvm install 22`"
+            "Node.js {OLDEST_NODE} or later is needed, with npm: install it, for example with `nvm install {OLDEST_NODE}`"
         )
     })
 }
@@ -68,9 +67,8 @@ fn npm() -> Command {
     command
 }
 
-fn node_version() -> Option<(u32, u32)> {
+fn node_version() -> Option<u32> {
     let output = Command::new("node").arg("--version").output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
-    let mut numbers = text.strip_prefix('v')?.split('.').map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+    text.strip_prefix('v')?.split_once('.')?.0.parse().ok()
 }

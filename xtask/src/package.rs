@@ -15,9 +15,9 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use flate2::read::GzDecoder;
-use sha2::{Digest as _, Sha256};
 
 use crate::{
+    checksum::sha256,
     root,
     steps::{cargo, must_pass, stdout, target},
 };
@@ -170,7 +170,7 @@ fn unpack(name: &str, sources: &Path) -> Result<PathBuf> {
 fn locks_own_libraries(source: &Path) -> Result<()> {
     let lock = fs::read_to_string(source.join("Cargo.lock"))?;
     for name in LIBRARIES {
-        let checksum = format!("{:x}", Sha256::digest(fs::read(package_path(name))?));
+        let checksum = sha256(&fs::read(package_path(name))?);
         let is_used = lock.contains(&format!("name = \"{name}\""));
         ensure!(
             !is_used || lock.contains(&checksum),

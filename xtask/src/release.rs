@@ -6,16 +6,15 @@ mod verify;
 use std::{
     env,
     fmt::Write as _,
-    fs::{self, File},
-    io,
+    fs, io,
     path::{Path, PathBuf},
     process::{Command, ExitCode},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use sha2::{Digest as _, Sha256};
 
 use crate::{
+    checksum::sha256,
     e2e::local,
     image, npm, root,
     steps::{answers, must_pass, target},
@@ -102,9 +101,8 @@ fn checksums(folder: &Path) -> io::Result<String> {
     names.sort();
     let mut sums = String::new();
     for name in names {
-        let mut hash = Sha256::new();
-        io::copy(&mut File::open(folder.join(&name))?, &mut hash)?;
-        writeln!(sums, "{:x}  {}", hash.finalize(), name.display()).map_err(io::Error::other)?;
+        let hash = sha256(&fs::read(folder.join(&name))?);
+        writeln!(sums, "{hash}  {}", name.display()).map_err(io::Error::other)?;
     }
     Ok(sums)
 }

@@ -73,7 +73,7 @@ impl SharedWalSpace {
         let take = |lendable: i64| Some(lendable - lendable.clamp(0, LENT_BYTES));
         let before = self
             .lendable
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, take)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, take)
             .expect("it always takes something, if only nothing");
         WalAllowance {
             lent: before.clamp(0, LENT_BYTES).unsigned_abs(),

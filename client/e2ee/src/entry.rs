@@ -65,13 +65,14 @@ pub fn safety_number(devices: &[Leaf]) -> String {
         hash.update(leaf.device.to_be_bytes());
         hash.update(&leaf.signature_key);
     }
-    let digits = |chunk: &[u8]| {
+    let digits = |chunk: &[u8; 5]| {
         let number = chunk
             .iter()
             .fold(0, |sum, byte| sum << 8 | u64::from(*byte));
         format!("{:05}", number % 100_000)
     };
-    let groups: Vec<_> = hash.finalize().chunks_exact(5).map(digits).collect();
+    let hash = hash.finalize();
+    let groups: Vec<_> = hash.as_chunks().0.iter().map(digits).collect();
     groups.join(" ")
 }
 

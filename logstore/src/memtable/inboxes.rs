@@ -29,7 +29,7 @@ pub(super) struct Inboxes<V> {
 
 /// One of the two is empty.
 struct Inbox<V> {
-    list: SmallVec<[(Key, V); INLINE_KEYS]>,
+    list: SmallVec<(Key, V), INLINE_KEYS>,
     tree: BTreeMap<Key, V>,
 }
 

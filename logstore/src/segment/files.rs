@@ -392,7 +392,7 @@ fn place(map: &dyn Map, footer: &Footer, number: u32) -> Option<(u64, u32)> {
 }
 
 /// The stored bytes of a block. A usual one fits on the stack.
-type Stored = smallvec::SmallVec<[u8; 8192]>;
+type Stored = smallvec::SmallVec<u8, 8192>;
 
 fn copy(
     map: &dyn Map,

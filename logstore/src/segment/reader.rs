@@ -663,7 +663,7 @@ fn body_at(content: &[u8], slot: usize) -> Option<&[u8]> {
     let table = (u32::from_le_bytes(*count) as usize).checked_mul(20)?;
     let (bodies, table) = rest.split_at(rest.len().checked_sub(table)?);
     let end_of =
-        |slot: usize| Some(Input(table.chunks_exact(20).nth(slot)?.get(16..)?).u32()? as usize);
+        |slot: usize| Some(Input(&table.as_chunks::<20>().0.get(slot)?[16..]).u32()? as usize);
     bodies.get(slot.checked_sub(1).map_or(Some(0), end_of)?..end_of(slot)?)
 }
 

@@ -26,13 +26,13 @@ const RESTART_ENTRIES: u32 = 16;
 pub(crate) const MAX_KEY: usize = 9 + crate::key::MAX_SUB;
 
 /// The bytes of [`Key::write`].
-pub(crate) type KeyBytes = SmallVec<[u8; 64]>;
+pub(crate) type KeyBytes = SmallVec<u8, 64>;
 
 /// Encodes a key without allocating.
 pub(crate) fn encode_key(key: &Key) -> KeyBytes {
-    let mut bytes = KeyBytes::from_slice(&key.inbox.to_be_bytes());
+    let mut bytes = KeyBytes::from(&key.inbox.to_be_bytes()[..]);
     bytes.push(key.family);
-    bytes.extend_from_slice(key.sub());
+    bytes.extend(key.sub());
     bytes
 }
 

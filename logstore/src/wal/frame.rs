@@ -233,7 +233,7 @@ pub(crate) fn decode_checked(
     if format > FORMAT {
         return Err(NotAFrame::Newer { format });
     }
-    records.extend(bytes[HEADER..heads].chunks_exact(RECORD).map(record_from));
+    records.extend(bytes[HEADER..heads].as_chunks().0.iter().map(record_from));
     let sum: u64 = records.iter().map(|record| u64::from(record.length)).sum();
     if sum != u64::from(header.body_bytes) {
         return Err(NotAFrame::Invalid);
@@ -330,7 +330,7 @@ fn put_record(to: &mut [u8], record: &RecordHeader) {
     to[46..48].copy_from_slice(&record.needs.to_le_bytes());
 }
 
-fn record_from(bytes: &[u8]) -> RecordHeader {
+fn record_from(bytes: &[u8; RECORD]) -> RecordHeader {
     RecordHeader {
         shard: u16_at(bytes, 0),
         kind: bytes[2],

@@ -37,6 +37,10 @@ fn decoded_by(rig: &Rig, read: impl FnOnce()) -> u64 {
 }
 
 #[test]
+#[expect(
+    clippy::single_range_in_vec_init,
+    reason = "the subjects are lists of ranges"
+)]
 fn only_the_runs_with_a_subject_are_about_it_also_after_a_merge() {
     let mut rig = restarted(V2);
     let about = |rig: &Rig, subjects: &[_]| {

@@ -485,11 +485,12 @@ fn check_shard(shard: &Shard, hidden_through: u64, ids_before: u64) -> Result<()
     let id = shard.key().shard;
     for (key, row) in rows(id, shard.log().last_position()) {
         let position = u64::from_be_bytes(row.header[..].try_into()?);
-        let expected = Some(row).filter(|_| match key.shape() {
+        let is_visible = match key.shape() {
             Shape::State => true,
             Shape::Append | Shape::Posting => position > hidden_through,
             Shape::Dedup => position >= ids_before,
-        });
+        };
+        let expected = is_visible.then_some(row);
         let found = shard.get(&key)?;
         if found != expected {
             return Err(format!("shard {id}, {key:?}: {found:?} for {expected:?}").into());

@@ -546,10 +546,8 @@ impl Show {
     /// Fails if a player, a child or the server has ended.
     fn check(&mut self, nodes: &mut [Node]) -> anyhow::Result<()> {
         if let Some(ended) = self.players.try_join_next() {
-            match ended.context("a player")? {
-                Err(error) => return Err(error),
-                Ok(done) => bail!("person {} ended too early", done.person),
-            }
+            let done = ended.context("a player")??;
+            bail!("person {} ended too early", done.person);
         }
         for actor in &mut self.actors {
             if let Some(process) = &mut actor.process {

@@ -102,11 +102,11 @@ impl Stage {
             (now_ms >= due_ms).then(|| now_ms + (PACED_PLAN_MS / self.lines()).max(MIN_PACE_MS))
         };
         self.unpaced
-            .fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1))
+            .try_update(Relaxed, Relaxed, |it| it.checked_sub(1))
             .is_ok()
             || self
                 .next_paced_ms
-                .fetch_update(Relaxed, Relaxed, next)
+                .try_update(Relaxed, Relaxed, next)
                 .is_ok()
     }
 

@@ -1,6 +1,5 @@
 //! The features that an app builds on, tested with real nodes. Each module covers one feature.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 #![expect(clippy::too_many_lines, reason = "a scenario reads best in one piece")]
 
 mod accounts;

@@ -1,8 +1,6 @@
 //! Black-box tests of a real `chatd` over real sockets, with third-party clients (tokio-websockets, quinn
 //! and plain TCP).
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
 mod admin;
 mod bounds;
 mod budget;

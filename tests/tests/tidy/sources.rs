@@ -7,11 +7,7 @@ use crate::tree::{FILES, SOURCES, Source, has_word, read};
 const MAX_LINES: usize = 700;
 
 /// The only files that may hold `unsafe`.
-const UNSAFE: [&str; 3] = [
-    "logstore/src/mmap.rs",
-    "chatd/src/base/allocator.rs",
-    "bench/engines/src/rocksdb/ffi.rs",
-];
+const UNSAFE: [&str; 2] = ["logstore/src/mmap.rs", "bench/engines/src/rocksdb/ffi.rs"];
 
 /// What would make a run of a sans-IO crate depend on more than its arguments.
 const IMPURE_CORE: &[&str] = &[

@@ -274,7 +274,7 @@ mod tests {
         for part in [
             ": aws-lc/LICENSE",
             ": zstd/LICENSE",
-            "mimalloc/v3/LICENSE",
+            ": mimalloc/LICENSE",
             "Mozilla Public License Version 2.0",
             "## preact",
         ] {

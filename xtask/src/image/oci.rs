@@ -8,7 +8,8 @@ use std::{
 
 use flate2::{Compression, write::GzEncoder};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+
+use crate::checksum::sha256;
 
 /// The user and group that every image runs as.
 pub(super) const USER: u64 = 65532;
@@ -115,7 +116,7 @@ fn bytes(value: &Value) -> Vec<u8> {
 }
 
 fn digest(data: &[u8]) -> String {
-    format!("sha256:{:x}", Sha256::digest(data))
+    format!("sha256:{}", sha256(data))
 }
 
 fn blob_path(descriptor: &Value) -> String {

@@ -7,8 +7,7 @@ use crate::{
     steps::{answers, step},
 };
 
-/// The newest version needs Node.js 22.
-const PACKAGE: &str = "azurite@3.35.0";
+const PACKAGE: &str = "azurite@3.38.0";
 
 /// Installs it below `target` if it is missing. If that fails, the test that needs it is counted as skipped.
 pub(super) fn ensure() {

@@ -27,7 +27,7 @@ pub(crate) struct Changes {
     /// Rows to write, in order; a later one of the same key wins.
     pub(crate) writes: Vec<Write>,
     pub(crate) effects: Effects,
-    pub(crate) facts: SmallVec<[Fact; 4]>,
+    pub(crate) facts: SmallVec<Fact, 4>,
     /// The places in `effects.events` of the events for users with a push subscription.
     pub(crate) pushed: Vec<usize>,
     buffer: BytesMut,

@@ -42,7 +42,7 @@ pub(crate) const MAX_CONFIRMED_ROWS: u64 = 8192;
 pub(crate) struct Outboxes {
     incarnation: Incarnation,
     /// The state of each outbox, sorted by destination.
-    states: SmallVec<[(ShardId, OutboxState); 1]>,
+    states: SmallVec<(ShardId, OutboxState), 1>,
     limit_bytes: u64,
 }
 

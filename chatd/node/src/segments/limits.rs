@@ -84,7 +84,7 @@ impl ReceiveLimits {
         let bytes = piece.len() as u64;
         let most = self.memory_bytes * if is_in_order { 2 } else { 1 };
         let add = |held: u64| Some(held + bytes).filter(|it| *it <= most);
-        self.held_bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.held_bytes.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Bytes::from_owner(Held(piece, Arc::clone(self))))
     }
 
@@ -99,7 +99,7 @@ impl ReceiveLimits {
     pub(super) fn permit(self: &Arc<Self>, is_urgent: bool) -> Option<Permit> {
         let most = self.transfers.load(Relaxed);
         let take = |running: u32| (is_urgent || running < most).then_some(running + 1);
-        self.running.fetch_update(Relaxed, Relaxed, take).ok()?;
+        self.running.try_update(Relaxed, Relaxed, take).ok()?;
         Some(Permit(Arc::clone(self)))
     }
 
@@ -113,7 +113,7 @@ impl ReceiveLimits {
         let spend = |until_us: u64| {
             (until_us <= now_ms * 1_000).then(|| until_us.max(saved_since_us) + cost_us)
         };
-        let spent = self.spent_until_us.fetch_update(Relaxed, Relaxed, spend);
+        let spent = self.spent_until_us.try_update(Relaxed, Relaxed, spend);
         spent.map(drop).map_err(|until_us| until_us.div_ceil(1_000))
     }
 }

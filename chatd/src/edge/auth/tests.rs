@@ -175,7 +175,12 @@ fn a_public_key_used_as_a_secret_is_refused() {
     let public = serde_json::to_vec(&signer.jwk).unwrap();
     let mut header = Header::new(Algorithm::HS256);
     header.kid = Some("a".into());
-    let token = encode(&header, &claims(|_| {}), &EncodingKey::from_secret(&public)).unwrap();
+    let token = encode(
+        &header,
+        &claims(|_| {}),
+        &EncodingKey::from_secret(&public).unwrap(),
+    )
+    .unwrap();
     assert_eq!(code(check.check(&token, NOW)), Code::BadToken);
 }
 

@@ -7,7 +7,6 @@ use chatd_core::rpc::session::{ToSession, Wait};
 use chatd_core::session::AppRateLimiter;
 
 use super::{Action, LOOK_MS, Level, Measured, Overload, OverloadSignal};
-use crate::base::allocator::return_freed_memory;
 use crate::base::memory_limit::memory_budget_bytes;
 use crate::base::{clock, file_descriptors, memory_limit};
 use crate::edge::admission::Admission;
@@ -133,7 +132,9 @@ pub(crate) async fn watch(watched: Watched, metrics: Arc<Metrics>, cap_bytes: u6
         let is_short = overload.level(OverloadSignal::Memory) >= Level::Shed;
         let mut actions = overload.act(spent.as_ref());
         if is_short {
-            return_freed_memory();
+            // By itself mimalloc keeps freed pages for a second, in which a burst can free a third of a small
+            // pod's limit, and for longer in a node that refuses clients and hardly allocates.
+            mimalloc::collect(true);
             let beyond = watched.sessions.arriving_over(cap / ARRIVING_PART);
             // These sessions are closed instead of the top consumer, who may be an ordinary user in
             // this case.
@@ -166,7 +167,7 @@ pub(crate) async fn watch_exhaustion(shards: Shards) {
         let pause_ms = if percent_of(limit) < WATCHED_PERCENT {
             LOOK_MS
         } else {
-            return_freed_memory();
+            mimalloc::collect(true);
             EXHAUSTION_CHECK_MS
         };
         shards

@@ -401,12 +401,11 @@ fn unmask(bytes: &mut [u8], mask: [u8; 4], at: usize) {
     let word = u64::from_ne_bytes([
         mask[0], mask[1], mask[2], mask[3], mask[0], mask[1], mask[2], mask[3],
     ]);
-    let mut words = bytes.chunks_exact_mut(8);
-    for chunk in &mut words {
-        let value = u64::from_ne_bytes((&*chunk).try_into().expect("eight bytes")) ^ word;
-        chunk.copy_from_slice(&value.to_ne_bytes());
+    let (chunks, rest) = bytes.as_chunks_mut();
+    for chunk in chunks {
+        *chunk = (u64::from_ne_bytes(*chunk) ^ word).to_ne_bytes();
     }
-    for (byte, mask) in words.into_remainder().iter_mut().zip(mask.iter().cycle()) {
+    for (byte, mask) in rest.iter_mut().zip(mask.iter().cycle()) {
         *byte ^= mask;
     }
 }

@@ -110,8 +110,8 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
             );
         }
         let route = route(parts);
-        let other = Some(chat_admin::MODERATION_SCOPE)
-            .filter(|_| is_for_moderators(parts.method.as_str(), route));
+        let other =
+            is_for_moderators(parts.method.as_str(), route).then_some(chat_admin::MODERATION_SCOPE);
         if !key
             .scopes
             .iter()

@@ -5,7 +5,7 @@ use chat_node::{message::ToLog, startup};
 use chat_proto::{error::Code, limits::Limits};
 use chatd_core::base::time::Now;
 use chatd_core::schema::command::messages::Send;
-use logstore::storage::{Storage as _, simulated::SimulatedDisk};
+use logstore::storage::simulated::SimulatedDisk;
 use proptest::prelude::*;
 
 use super::*;

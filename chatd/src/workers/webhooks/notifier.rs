@@ -96,8 +96,7 @@ impl Notifier {
             let failure = match pushed {
                 Pushed::Accepted => Some(String::new()),
                 Pushed::Gone => Some("the push service has ended the subscription".into()),
-                _ => Some(cause.chars().take(MAX_CAUSE_CHARS).collect())
-                    .filter(|_| !cause.is_empty()),
+                _ => (!cause.is_empty()).then(|| cause.chars().take(MAX_CAUSE_CHARS).collect()),
             };
             let failure = failure.filter(|_| caller.check_feature(Feature::Backend).is_ok());
             results.extend(failure.map(|failure| PushResult { device, failure }));

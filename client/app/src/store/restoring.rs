@@ -42,9 +42,8 @@ impl Db<'_> {
                 .stored(row, *id)?
                 .filter(|it| it.entry.event.what.is_none())
             {
-                present.extend(
-                    Some(operation.entry.event.sender).filter(|_| !operation.entry.event.deleted),
-                );
+                let event = &operation.entry.event;
+                present.extend((!event.deleted).then_some(event.sender));
                 self.discard(row, &operation)?;
             }
         }

@@ -9,8 +9,7 @@ use std::{
 };
 
 use rustls::{
-    AlertDescription, ClientConfig, ClientConnection, RootCertStore, ServerConfig,
-    ServerConnection, StreamOwned,
+    AlertDescription, ClientConnection, RootCertStore, ServerConnection, StreamOwned,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
 };
 
@@ -68,7 +67,7 @@ impl Cluster {
         roots.add(CertificateDer::from_pem_file(
             self.all.folder().join("peer-certs/peer-ca.pem"),
         )?)?;
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = chat_tests::tls::client().with_root_certificates(roots);
         let mut config = match shows {
             Some((chain, key)) => config.with_client_auth_cert(chain, key)?,
             None => config.with_no_client_auth(),
@@ -172,7 +171,7 @@ async fn a_peer_of_an_unknown_version_is_refused() -> anyhow::Result<()> {
     ensure!(cluster.alert(Some(shows), 6..=9)? == AlertDescription::NoApplicationProtocol);
     // And whoever finds one where a node was says what to do.
     let (chain, key) = cluster.identity("peer-certs/c")?;
-    let mut config = ServerConfig::builder()
+    let mut config = chat_tests::tls::server()
         .with_no_client_auth()
         .with_single_cert(chain, key)?;
     config.alpn_protocols = vec![b"chatd-peer/999".into()];

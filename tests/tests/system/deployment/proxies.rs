@@ -20,7 +20,7 @@ use chat_tests::{
     socket::upgrade_request,
     wait::TIMEOUT,
 };
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::{ClientConnection, StreamOwned};
 use tokio::time::timeout;
 
 use crate::{deployment::with_settings, messages::send_text};
@@ -126,7 +126,7 @@ impl Deployment {
         socket.set_nonblocking(false)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         let trusted = chat_net::pem::certificates(&fs::read(self.certificate())?)?;
-        let config = ClientConfig::builder()
+        let config = chat_tests::tls::client()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(chat_net::trust::Verifier::new(trusted)?))
             .with_no_client_auth();

@@ -312,7 +312,7 @@ async fn a_refused_token_is_reported_with_the_setting_that_governs_it() {
 fn serve_untrusted_tls() -> String {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = made.signing_key.serialize_der().try_into().unwrap();
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = chat_tests::tls::server().with_no_client_auth();
     let config = config.with_single_cert(vec![made.cert.der().clone()], key);
     let config = Arc::new(config.unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -144,8 +144,8 @@ fn add_expired_groups(
             .map(|family| (posting(family, 0), posting(family, i64::MAX)))
     });
     let counts = store.count_many(&postings.collect::<Vec<_>>())?;
-    for ((group, roster), counts) in groups.iter().zip(rosters).zip(counts.chunks_exact(2)) {
-        if roster.is_some() && counts == [0, 0] {
+    for ((group, roster), counts) in groups.iter().zip(rosters).zip(counts.as_chunks().0) {
+        if roster.is_some() && *counts == [0, 0] {
             let group = group.0;
             heads.push(GroupHead { group, order: 0 });
         }
@@ -328,7 +328,7 @@ fn marks(
         None => Ok(Mark::default()),
     };
     let rows = read_each(store, keys, usize::MAX)?;
-    let pairs = rows.chunks_exact(2);
+    let pairs = rows.as_chunks::<2>().0.iter();
     pairs
         .map(|pair| Ok((decode(&pair[0])?, decode(&pair[1])?)))
         .collect()

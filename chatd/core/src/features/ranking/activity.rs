@@ -79,7 +79,7 @@ fn features(
         }
     }
     let counts = store.count_many(&ranges)?;
-    let counted = candidates.iter().zip(counts.chunks_exact(4)).enumerate();
+    let counted = candidates.iter().zip(counts.as_chunks::<4>().0).enumerate();
     let features = counted.map(|(position, (candidate, counts))| {
         let [sent, received] = [0, 1].map(|side| Activity {
             age_ms: candidate.newest[side].map(|id| now_ms.saturating_sub(id.unix_ms())),

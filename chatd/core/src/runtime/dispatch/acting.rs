@@ -52,7 +52,7 @@ impl<'a> Actor<'a> {
         let vouching = Vouching::of(MsgId(send.after));
         let checked = messages::request::check_send(send, &self.identity, self.limits, &vouching)?;
         let shard = router::of_conversation(self.map, checked.to);
-        let salt = Some(salt).filter(|_| !self.level.has(Feature::ShortBodies));
+        let salt = (!self.level.has(Feature::ShortBodies)).then_some(salt);
         let mut request =
             messages::request::build_send(checked, &self.identity, None, origin, salt);
         if let Request::Send { send, .. } = &mut request {

@@ -51,7 +51,7 @@ struct Account {
     inboxes: Bucket,
     pages: Bucket,
     hellos: Bucket,
-    devices: SmallVec<[(DeviceId, Bucket); 1]>,
+    devices: SmallVec<(DeviceId, Bucket), 1>,
     /// Whether the user's sessions were told to wait for the user's bucket.
     told_to_wait: bool,
 }

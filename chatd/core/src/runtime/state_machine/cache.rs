@@ -18,7 +18,7 @@ const FIRST_SLOTS: usize = 64;
 const EVICTIONS_TO_GROW: usize = 4;
 
 /// A cached value. Heads and the other values that change with each message are stored inline.
-type Cached = SmallVec<[u8; 23]>;
+type Cached = SmallVec<u8, 23>;
 
 /// A direct-mapped cache of a shard's small, recently used rows: heads, profiles, settings and groups. On a
 /// collision the newer row wins, and frequent collisions double the slots. It also keeps one roster. The cache must be replaced
@@ -96,7 +96,7 @@ impl Cache {
                 self.grow();
                 slot = self.slot(key);
             }
-            self.slots[slot] = Some((*key, value.map(Cached::from_slice)));
+            self.slots[slot] = Some((*key, value.map(Cached::from)));
         } else if key.family == family::ROSTER {
             self.roster = None;
         }

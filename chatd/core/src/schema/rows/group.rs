@@ -244,8 +244,9 @@ pub(crate) fn member_shards(
 /// The shards that have members of a group, in ascending order.
 pub(crate) fn shards(row: &Group) -> impl Iterator<Item = ShardId> {
     let mut shard = 0_u32;
-    row.shards.chunks_exact(2).filter_map(move |pair| {
-        shard = shard.saturating_add(pair[0]);
+    let (pairs, _) = row.shards.as_chunks();
+    pairs.iter().filter_map(move |&[distance, _]| {
+        shard = shard.saturating_add(distance);
         u16::try_from(shard).ok().map(ShardId)
     })
 }

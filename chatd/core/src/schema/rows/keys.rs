@@ -273,8 +273,8 @@ pub(crate) fn no_value(key: &Key, error: &prost::DecodeError) -> Unreadable {
 /// A key whose sub-key is up to three numbers.
 pub(crate) fn of_shard(family: u8, words: &[u64]) -> Key {
     let mut sub = [0; 24];
-    for (to, word) in sub.chunks_exact_mut(8).zip(words) {
-        to.copy_from_slice(&word.to_be_bytes());
+    for (to, word) in sub.as_chunks_mut().0.iter_mut().zip(words) {
+        *to = word.to_be_bytes();
     }
     Key::new(SHARD.0, family, &sub[..8 * words.len()])
 }

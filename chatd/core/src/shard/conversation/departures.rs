@@ -119,8 +119,8 @@ pub(crate) fn was_member_at(
     msg_id: i64,
 ) -> Stepped<bool> {
     let former = shard.load::<FormerMember>(&former_member_key(group, user))?;
-    let covers = |ids: &[i64]| (ids[0]..=ids[1]).contains(&msg_id);
-    Ok(former.is_some_and(|it| it.ids.is_empty() || it.ids.chunks_exact(2).any(covers)))
+    let covers = |&[first, last]: &[i64; 2]| (first..=last).contains(&msg_id);
+    Ok(former.is_some_and(|it| it.ids.is_empty() || it.ids.as_chunks().0.iter().any(covers)))
 }
 
 /// The former members who have a mark in the group. Nothing else is left of a departure from before feature level 4

@@ -103,7 +103,7 @@ pub(crate) enum Wanted {
 pub(crate) struct Delivery {
     /// Feeds are boxed, because sessions arrive in rising order, which leaves each B-tree node half empty.
     feeds: BTreeMap<SessionId, Box<Feed>>,
-    by_user: BTreeMap<UserId, SmallVec<[SessionId; 1]>>,
+    by_user: BTreeMap<UserId, SmallVec<SessionId, 1>>,
     /// Sessions that want a page and may have one.
     wanting: BTreeSet<SessionId>,
     /// The session that was last sent a page. The one after it is served next.

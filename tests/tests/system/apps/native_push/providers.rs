@@ -106,7 +106,7 @@ impl Providers {
         }));
         for (listener, protocol) in listeners.into_iter().zip(["h2", "http/1.1"]) {
             let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-            let mut tls = rustls::ServerConfig::builder()
+            let mut tls = chat_tests::tls::server()
                 .with_no_client_auth()
                 .with_single_cert(vec![identity.cert.der().clone()], key)
                 .unwrap();

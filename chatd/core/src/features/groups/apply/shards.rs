@@ -26,9 +26,9 @@ use crate::shard::outbox;
 pub(crate) fn shards_of(row: &Group) -> Stepped<BTreeMap<ShardId, u32>> {
     let mut shards = BTreeMap::new();
     let mut shard = 0_u32;
-    for pair in row.shards.chunks_exact(2) {
-        shard = shard.saturating_add(pair[0]);
-        shards.insert(outbox::shard_id(shard)?, pair[1]);
+    for &[distance, members] in row.shards.as_chunks().0 {
+        shard = shard.saturating_add(distance);
+        shards.insert(outbox::shard_id(shard)?, members);
     }
     Ok(shards)
 }

@@ -1,5 +1,4 @@
 use chat_proto::frame::group_change;
-use prost::Message as _;
 
 use super::*;
 use crate::base::rules::Rules;

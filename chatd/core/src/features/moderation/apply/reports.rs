@@ -1,5 +1,7 @@
 //! Stores reports with the reported message, and deletes them when they are resolved.
 
+use std::iter;
+
 use bytes::Bytes;
 use chat_proto::{
     error::Code,
@@ -64,7 +66,7 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
     }
     count_report(shard, reporter, account.erasure, changes)?;
     if replaced.is_some() {
-        purge::schedule_texts(shard, [id.msg_id..=id.msg_id], changes)?;
+        purge::schedule_texts(shard, iter::once(id.msg_id..=id.msg_id), changes)?;
     }
     let (kept, revision) = replaced.map_or((Vec::new(), 0), |it| (it.files, report.revision));
     let author = masks::of(shard).erased(UserId(message.author))?;
@@ -266,5 +268,5 @@ pub(crate) fn resolve(
             changes.put(key, &count);
         }
     }
-    purge::schedule_texts(shard, [id.msg_id..=id.msg_id], changes)
+    purge::schedule_texts(shard, iter::once(id.msg_id..=id.msg_id), changes)
 }

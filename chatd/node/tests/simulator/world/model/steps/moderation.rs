@@ -591,7 +591,11 @@ impl Play<'_> {
             ];
             let kept = parts.into_iter().filter(|it| model.is_active(it.0));
             let mut owed: BTreeSet<_> = kept.map(|it| it.1).collect();
-            owed.extend(Some(model.accounts[author].name).filter(|_| model.keeps_author(report)));
+            owed.extend(
+                model
+                    .keeps_author(report)
+                    .then_some(model.accounts[author].name),
+            );
             let is_missing = report.may_lack_text && shown.content.is_none();
             if let Some(text) = model.evidence(report).filter(|_| !is_missing) {
                 let message = &model.messages[report.at];
