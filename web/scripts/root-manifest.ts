@@ -4,8 +4,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 
 const text = readFileSync("package.json", "utf8").replaceAll('"./dist/', '"./web/dist/');
 const manifest = {
-  "//": "Generated from web/package.json by `cargo xtask generate`.",
   ...(JSON.parse(text) as object),
+  "//": "Generated from web/package.json by `cargo xtask generate`.",
   files: ["web/dist"],
   scripts: { prepare: "cd web && npm ci --include=dev" },
   devDependencies: undefined,

@@ -1,4 +1,7 @@
-/** The package's entry point for Node.js, which has files, and before version 22 no WebSocket. */
+/**
+ * The package's entry point for Node.js, which has files. It connects with `ws`, because the WebSocket of Node.js cannot
+ * drop a connection whose server is silent, which then keeps the process alive.
+ */
 
 import { WebSocket, type ClientOptions } from "ws";
 import { ChatClient as PortableClient } from "./client.js";

@@ -16,7 +16,8 @@ import { collect, eventually, texts, until } from "../support/waiting.js";
 
 const TOOLS = [
   ...["next@16", "react@19", "react-dom@19", "jest@30", "jest-environment-jsdom@30"],
-  ...["metro@0.83", "@react-native/babel-preset@0.81", "@babel/core@7", "@babel/runtime@7"],
+  // Metro needs Babel 7.
+  ...["metro@0.88", "@react-native/babel-preset@0.89", "@babel/core@7", "@babel/runtime@7"],
 ];
 const TEXT = "Grüße, 世界 👋";
 
