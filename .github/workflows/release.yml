@@ -56,7 +56,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: azure/setup-helm@v4
       - name: Build and test the release
         run: |
@@ -95,7 +95,11 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      # The runner has JDK 17, Maven and an NDK in ANDROID_NDK_HOME.
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      # The runner has Maven, and an NDK in ANDROID_NDK_HOME.
       - name: Build the AAR
         run: |
           rustup toolchain install
@@ -215,10 +219,9 @@ jobs:
       - uses: actions/download-artifact@v7
         with:
           name: amd64
-      # Trusted publishing needs npm 11.5.1, which Node.js 22 lacks.
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - name: Publish the npm package
         run: |
           version=${GITHUB_REF_NAME#v} tag=latest

@@ -14,7 +14,7 @@
     <stdlib.version>2.2.21</stdlib.version>
     <coroutines.version>1.11.0</coroutines.version>
     <jna.version>5.19.1</jna.version>
-    <work.version>2.10.1</work.version>
+    <work.version>2.12.0</work.version>
     <work.directory>${project.basedir}/../../target/kotlin/build/work</work.directory>
   </properties>
 
@@ -81,12 +81,12 @@
       <plugin>
         <groupId>org.jetbrains.kotlin</groupId>
         <artifactId>kotlin-maven-plugin</artifactId>
-        <version>2.4.21</version>
+        <version>2.5.0</version>
         <executions>
           <execution>
             <id>sdk</id>
             <configuration>
-              <!-- Later versions of ByteBuffer have methods that Android lacks. -->
+              <!-- The jar and the AAR share these classes, and later versions of ByteBuffer have methods that Android lacks. -->
               <jdkRelease>1.8</jdkRelease>
               <sourceDirs>
                 <dir>src/main/kotlin</dir>

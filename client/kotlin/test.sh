@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packages the SDK, and tests the package and its guide against a real chatd. It needs JDK 17, Maven and Node.
+# Packages the SDK, and tests the package and its guide against a real chatd. It needs JDK 25, Maven 3.10 and Node.js.
 # CHAT_FFI_LIBRARY and CHATD name other builds than those in target/debug.
 set -euo pipefail
 # shellcheck source=client/kotlin/common.sh
@@ -14,7 +14,7 @@ fi
 [[ -x $root/web/node_modules/.bin/tsx ]] || (cd "$root/web" && npm ci --ignore-scripts)
 
 # These JVMs end before the optimising compiler pays off.
-jvm_options=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xms512m)
+jvm_options=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xms512m --enable-native-access=ALL-UNNAMED)
 # Maven never fetches a version twice, so the tests have their own cache, from which they remove the SDK.
 cache=$root/target/tools/maven
 rm -rf "$cache/dev/chat"

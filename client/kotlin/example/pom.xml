@@ -7,8 +7,9 @@
   <version>1</version>
 
   <properties>
-    <chatd.version>0.1.6</chatd.version>
+    <chatd.version>0.1.7</chatd.version>
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
+    <kotlin.compiler.jvmTarget>25</kotlin.compiler.jvmTarget>
   </properties>
 
   <repositories>
@@ -32,7 +33,7 @@
       <plugin>
         <groupId>org.jetbrains.kotlin</groupId>
         <artifactId>kotlin-maven-plugin</artifactId>
-        <version>2.4.21</version>
+        <version>2.5.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
