@@ -19,9 +19,10 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
     let executable = std::env::current_exe().context("the path of this program")?;
     let mut folder = executable.parent().context("a folder of this program")?;
-    let is_test = folder.ends_with("deps");
+    // Cargo writes a test program to PROFILE/build/PACKAGE/HASH/out.
+    let is_test = folder.ends_with("out");
     if is_test {
-        folder = folder.parent().context("the target folder")?;
+        folder = folder.ancestors().nth(4).context("the target folder")?;
     }
     let path = folder.join(name);
     let profile = ["release", "dist"]
