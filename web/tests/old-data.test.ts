@@ -13,7 +13,7 @@ import { collect, eventually, texts, until } from "./support/waiting.js";
 
 /** These stores have no drafts, refused messages or offline copies. */
 const WITHOUT_DRAFTS = "9f094fe6";
-const WITH_ARCHIVES = ["c17f8750"];
+const WITH_ARCHIVES = ["c17f8750", "3b3db29e"];
 
 /** A stopped node on the data of a release, and the folder with the stores. */
 async function unpack(release: string, context: TestContext): Promise<{ server: Server; folder: string }> {

@@ -36,8 +36,8 @@ use crate::{
     unpack,
 };
 
-/// The commits that have written these fixtures, at the feature levels 3, 4 and 5.
-const RELEASES: [&str; 3] = ["9f094fe6", "89dee699", "c17f8750"];
+/// The commits that have written these fixtures, at the feature levels 3 to 6.
+const RELEASES: [&str; 4] = ["9f094fe6", "89dee699", "c17f8750", "3b3db29e"];
 /// The content of the file that alice sends to bob.
 const FILE: &str = "the route of the hike\n";
 /// The message that waits in the send queue of `chatctl`.

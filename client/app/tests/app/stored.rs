@@ -15,7 +15,7 @@ use chat_tests::{
 
 use crate::support::*;
 
-const RELEASES: [&str; 1] = ["c17f8750"];
+const RELEASES: [&str; 2] = ["c17f8750", "3b3db29e"];
 
 /// Starts a node on a release's data, beside the directories of its clients.
 fn unpack(release: &str) -> Result<World> {

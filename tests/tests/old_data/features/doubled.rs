@@ -20,7 +20,7 @@ use crate::{
     write::{keep, pack},
 };
 
-pub(super) const RELEASES: [&str; 1] = ["c17f8750"];
+pub(super) const RELEASES: [&str; 2] = ["c17f8750", "3b3db29e"];
 const APP: &str = "doubled";
 const KEY: &str = "an-encryption-key-for-the-tests-only";
 /// A split is refused at a pace of 0.

@@ -36,6 +36,12 @@ const ADDED_ROWS: [&[&str]; RELEASES.len()] = [
     &[],
     &[LEVEL_4_ROWS, LEVEL_4_BACKGROUND_ROWS],
     &[LEVEL_4_ROWS, LEVEL_4_BACKGROUND_ROWS, LEVEL_5_ROWS, "151"],
+    &[
+        LEVEL_4_ROWS,
+        LEVEL_4_BACKGROUND_ROWS,
+        LEVEL_5_ROWS,
+        "125/22 151",
+    ],
 ];
 /// The kinds of rows that no fixture holds, each with the reason.
 const ABSENT_ROWS: [(&str, &str); 2] = [

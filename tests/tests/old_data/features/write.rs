@@ -33,11 +33,20 @@ const CLUSTER_QUERIES: &str = "
     ranking status
     cluster settings";
 
-/// The recorded commands for what [`expire_and_purge`] leaves.
+/// The recorded commands for what [`expire_and_purge`] and [`TENANTS`] leave.
 const EXPIRY_QUERIES: &str = "
     user erasures --app expired
     --as bob@expired history alice
-    --as bob@expired conversations";
+    --as bob@expired conversations
+    app list";
+
+/// The commands that leave a limited, a suspended and a deleted app.
+const TENANTS: &str = "
+    app limit flushed --sends-per-second 50000
+    --as alice@suspended send bob kept
+    app suspend suspended
+    --as alice@deleted send bob gone
+    app delete deleted --yes";
 
 const MEMBERS: [&str; 6] = ["ann", "ben", "cat", "dan", "eve", "fay"];
 
@@ -70,6 +79,9 @@ fn expire_and_purge(run: &mut Run) -> Result<()> {
     run.wait_for("--as bob@expired conversations", |it| it.len() < 2)?;
     run.chatctl("cluster retention --size off --yes")?;
     run.chatctl("--as alice@expired send bob stays")?;
+    for command in lines(TENANTS, "") {
+        run.chatctl(&format!("--timeout 120 {command}"))?;
+    }
     run.chatctl("--timeout 120 user erase filler --app expired --messages --yes --wait")?;
     run.node.terminate()?;
     run.chatctl("inspect data --restored").map(drop)
