@@ -60,10 +60,6 @@ fn describe(sources: &Path, label: &str) -> Result<Vec<PathBuf>> {
     let folder = target().join("semver").join(label);
     let mut doc = cargo(&["doc", "--locked", "--lib", "--no-deps", "--all-features"]);
     doc.args(STABLE_CRATES.map(|name| format!("--package={name}")));
-    // The API table follows the re-exports of chat-wire into this crate.
-    if sources.join("wire/proto/Cargo.toml").exists() {
-        doc.arg("--package=chat-proto");
-    }
     doc.env("RUSTDOC", root().join("xtask/rustdoc-json.sh"));
     doc.current_dir(sources).arg("--target-dir").arg(&folder);
     must_pass(&format!("rustdoc of {label}"), &mut doc)?;
