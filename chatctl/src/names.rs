@@ -74,7 +74,7 @@ fn number(text: &str) -> Option<GroupId> {
 
 /// Resolves an argument that must be a group, so the prefix `group:` is optional.
 pub(crate) async fn group(client: &Client, typed: &str) -> Result<GroupId, Failure> {
-    let name = typed.strip_prefix("group:").unwrap_or(typed);
+    let name = typed.trim_prefix("group:");
     match number(name) {
         Some(group) => Ok(group),
         None => group_named(client, name).await,
@@ -140,10 +140,7 @@ fn is_in_default_app(client: &Client) -> bool {
 
 /// The app's own id in an argument that names a group as `external:ID`.
 pub(crate) fn external_id(typed: &str) -> Option<&str> {
-    typed
-        .strip_prefix("group:")
-        .unwrap_or(typed)
-        .strip_prefix("external:")
+    typed.trim_prefix("group:").strip_prefix("external:")
 }
 
 /// The user's group that has this id of the app. Outside the default app, that costs a request for each group.

@@ -35,7 +35,7 @@ pub(crate) fn table(titles: &[&str], rows: Vec<Vec<String>>) {
     }
     for line in table.lines() {
         // The table has a space before its first column.
-        say(line.strip_prefix(' ').unwrap_or(&line).trim_end());
+        say(line.trim_prefix(' ').trim_end());
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn run(version: &str) -> Result<ExitCode> {
 
 /// Accepts a version above the current one, also in the form of its tag.
 fn parse_next(text: &str) -> Result<String> {
-    let version = Version::parse(text.strip_prefix('v').unwrap_or(text))
+    let version = Version::parse(text.trim_prefix('v'))
         .with_context(|| format!("`{text}` is not a version such as 1.2.3 or 1.2.3-rc.1"))?;
     ensure!(
         version.build.is_empty(),

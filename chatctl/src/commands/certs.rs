@@ -75,7 +75,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let issuer = Issuer::new(authority(options)?, key);
     for name in &options.names {
         let is_address = name.parse::<std::net::IpAddr>().is_ok();
-        let domain = name.strip_prefix("*.").unwrap_or(name);
+        let domain = name.trim_prefix("*.");
         if is_address
             || domain.is_empty()
             || domain.contains(['/', '\\', ':', '*'])

@@ -29,7 +29,7 @@ pub(crate) enum Action {
     /// Show the user who has an id.
     Lookup {
         /// The user's id, with or without `user:`.
-        #[arg(value_parser = |text: &str| text.strip_prefix("user:").unwrap_or(text).parse::<u64>())]
+        #[arg(value_parser = |text: &str| text.trim_prefix("user:").parse::<u64>())]
         id: u64,
     },
     /// List a user's conversations, newest first.

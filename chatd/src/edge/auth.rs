@@ -184,7 +184,7 @@ impl Authenticator {
         if let Some(name) = token.strip_prefix("dev:") {
             return self.check_dev(name.trim_end_matches(['\r', '\n']), now);
         }
-        let token = token.strip_prefix("Bearer ").unwrap_or(token).trim();
+        let token = token.trim_prefix("Bearer ").trim();
         let is_own = self
             .rules
             .issuer

@@ -89,7 +89,7 @@ pub(crate) fn upgrade(bytes: &[u8]) {
 fn one_way_only(head: &[u8]) {
     let mut names = Vec::new();
     for line in head.split(|byte| *byte == b'\n').skip(1) {
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        let line = line.trim_suffix(b"\r");
         if let Some(colon) = line.iter().position(|byte| *byte == b':') {
             names.push(line[..colon].to_ascii_lowercase());
         }

@@ -51,7 +51,7 @@ fn whole(numerator: u128, denominator: u128) -> Option<u64> {
 /// The value as a numerator and a denominator.
 fn fraction(text: &str) -> Option<(u128, u128)> {
     let text = text.trim().replace('_', "");
-    let text = text.strip_prefix('+').unwrap_or(&text);
+    let text = text.trim_prefix('+');
     for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
         if let Some(digits) = text.strip_prefix(prefix) {
             return Some((u128::from_str_radix(digits, radix).ok()?, 1));

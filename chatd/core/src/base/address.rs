@@ -132,7 +132,7 @@ fn parse(text: &str) -> Result<Url, String> {
         tls,
         host: parse_host(host).ok_or_else(|| invalid("has no valid host"))?,
         port: port.ok_or_else(|| invalid("has no valid port"))?,
-        target: format!("/{}", target.strip_prefix('/').unwrap_or(target)),
+        target: format!("/{}", target.trim_prefix('/')),
     })
 }
 
@@ -146,7 +146,7 @@ fn parse_host(host: &str) -> Option<String> {
                 .to_string(),
         );
     }
-    let name = host.strip_suffix('.').unwrap_or(host);
+    let name = host.trim_suffix('.');
     let is_label = |label: &str| {
         let is_allowed = |it: u8| it.is_ascii_alphanumeric() || it == b'-' || it == b'_';
         !label.is_empty() && label.bytes().all(is_allowed)

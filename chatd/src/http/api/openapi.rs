@@ -58,7 +58,7 @@ pub(super) fn complete(generated: &openapi::OpenApi) -> Value {
         for (method, operation) in item.as_object_mut().into_iter().flatten() {
             let names = path
                 .split('/')
-                .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+                .filter_map(|part| part.strip_circumfix('{', '}'));
             let mut parameters: Vec<_> = names.map(path_parameter).collect();
             parameters.extend(
                 operation["parameters"]

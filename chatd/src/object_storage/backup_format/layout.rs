@@ -85,7 +85,7 @@ pub(in crate::object_storage) fn is_hash(name: &str) -> bool {
 
 /// Whether a name is that of a piece or of its marker.
 pub(in crate::object_storage) fn is_piece(name: &str) -> bool {
-    let name = name.strip_suffix(CORRUPT_SUFFIX).unwrap_or(name);
+    let name = name.trim_suffix(CORRUPT_SUFFIX);
     let parts = || name.split(['-', '.']);
     let is_hashed = parts().count() == 3 && parts().next().is_some_and(is_hash);
     (is_hashed || parts().count() == 6) && parts().all(is_hex)

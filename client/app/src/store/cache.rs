@@ -108,10 +108,7 @@ impl Db<'_> {
         for file in fs::read_dir(directory.cache())? {
             let file = file?;
             let name = file.file_name().to_string_lossy().into_owned();
-            if !names.contains(
-                name.strip_suffix(super::directory::PARTIAL)
-                    .unwrap_or(&name),
-            ) {
+            if !names.contains(name.trim_suffix(super::directory::PARTIAL)) {
                 drop(fs::remove_file(file.path()));
             }
         }
