@@ -17,9 +17,10 @@ impl Time {
         self.0 / 1000
     }
 
-    /// A number, whose size tells its unit, or a date of ISO 8601 or RFC 2822. Without an offset it is in UTC.
+    /// A number, whose size tells its unit, or a date of ISO 8601 or RFC 2822. Without an offset it is in UTC,
+    /// and it is refused if it names another zone.
     fn parse(text: &str) -> Option<Self> {
-        let text = text.trim();
+        let text = text.trim().trim_suffix("[UTC]");
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         if let Ok(number) = whole.parse::<u64>() {
             let nanos: u64 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
@@ -36,13 +37,13 @@ impl Time {
             .trim_end_matches(" GMT")
             .replace('/', "-");
         let iso = iso.replace(" +", "+").replace(" -", "-").replace(" Z", "Z");
-        let civil = || TimeZone::UTC.to_timestamp(iso.parse::<DateTime>()?);
-        let mail = || rfc2822::DateTimeParser::new().parse_timestamp(text);
-        let time = iso
-            .parse::<Timestamp>()
-            .or_else(|_| civil())
-            .or_else(|_| mail());
-        time.ok()?.as_microsecond().try_into().ok().map(Self)
+        let civil = || {
+            let time: DateTime = iso.parse().ok().filter(|_| !iso.ends_with(']'))?;
+            TimeZone::UTC.to_timestamp(time).ok()
+        };
+        let mail = || rfc2822::DateTimeParser::new().parse_timestamp(text).ok();
+        let time: Timestamp = iso.parse().ok().or_else(civil).or_else(mail)?;
+        time.as_microsecond().try_into().ok().map(Self)
     }
 }
 
@@ -72,6 +73,8 @@ mod tests {
             "2019-06-08 06:20:00.25 -0700",
             "2019-06-08 13:20:00.25 +0000 UTC",
             "2019/06/08 13:20:00.25 UTC",
+            "2019-06-08T13:20:00.25[UTC]",
+            "2019-06-08T15:20:00.25+02:00[Europe/Paris]",
             "1560000000.25",
             "1560000000.250000",
             "1560000000250",
@@ -88,7 +91,15 @@ mod tests {
             Time::parse("Sat, 08 Jun 2019 13:20:00 GMT"),
             Time::parse("1560000000")
         );
-        for text in ["", "06/08/2019", "yesterday", "-5", "1.x", "2019-02-30"] {
+        for text in [
+            "",
+            "06/08/2019",
+            "yesterday",
+            "-5",
+            "1.x",
+            "2019-02-30",
+            "2019-06-08T15:20:00[Europe/Paris]",
+        ] {
             assert_eq!(Time::parse(text), None, "{text}");
         }
     }
