@@ -99,7 +99,10 @@ jobs:
         with:
           distribution: temurin
           java-version: 25
-      # The runner has Maven, and an NDK in ANDROID_NDK_HOME.
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      # The runner has an NDK in ANDROID_NDK_HOME.
       - name: Build the AAR
         run: |
           rustup toolchain install

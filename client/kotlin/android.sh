@@ -36,7 +36,7 @@ build_library x86_64 x86_64-linux-android
 # The generator reads the symbol table, which the stripped copies lack.
 generate_bindings target/aarch64-linux-android/release/libchat_ffi.so
 unpack_work_manager
-maven kotlin:compile@sdk
+maven enforcer:enforce kotlin:compile@sdk
 cp -R "$sdk/aar" "$build/aar"
 mv "$jni" "$build/aar"
 touch "$build/aar/R.txt"

@@ -11,6 +11,6 @@ if [[ -z ${CHAT_FFI_LIBRARY:-} ]]; then
 fi
 generate_bindings "$CHAT_FFI_LIBRARY"
 unpack_work_manager
-maven kotlin:compile@sdk
+maven enforcer:enforce kotlin:compile@sdk
 publish_jar "$CHAT_FFI_LIBRARY"
 echo "dev.chat:chatd-jvm:$version is in $repository."

@@ -31,7 +31,7 @@ mkdir "$build/guide"
 (cd "$build/guide" && awk '/^```/ { file = "" } /^import android/ && !file { file = "Line" NR ".kt" } file { print >file }' "$root/docs/apps/kotlin.md")
 compgen -G "$build/guide/*.kt" >/dev/null
 unpack_work_manager
-maven kotlin:compile@sdk kotlin:test-compile@tests dependency:build-classpath
+maven enforcer:enforce kotlin:compile@sdk kotlin:test-compile@tests dependency:build-classpath
 publish_jar "$library"
 
 # Maven may leave an escape code, which must not begin the line of a test.

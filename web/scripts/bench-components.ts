@@ -14,7 +14,7 @@ import { Host, sendLines } from "../tests/support/host.js";
 import { Server, temporaryDirectory, WEB } from "../tests/support/server.js";
 import { numbered, until } from "../tests/support/waiting.js";
 
-/** The default is 0.1.5. */
+/** The default is 0.1.6. */
 const RELEASE = process.argv[2] ?? "3b3db29e";
 const ROUNDS = Number(process.env.ROUNDS ?? 3);
 const KEYS = "that is just what I meant to say";

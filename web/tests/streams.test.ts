@@ -155,9 +155,7 @@ test("a finished stream makes room for a new one, and closing the client ends al
 });
 
 test("the example bot streams its answer, and then sends it once", async (t) => {
-  // Node runs TypeScript by itself from version 22.18.
-  const flags = "typescript" in process.features && process.features.typescript ? [] : ["--import", "tsx"];
-  const bot = spawn(process.execPath, [...flags, join(WEB, "example/bot.ts")], {
+  const bot = spawn(process.execPath, [join(WEB, "example/bot.ts")], {
     env: { CHATD_API: `http://${server.apiAddress}`, PORT: String(await ownPort()), WORD_MS: "0" },
     stdio: ["ignore", "pipe", "inherit"],
   });

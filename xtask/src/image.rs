@@ -155,7 +155,6 @@ impl Options {
     }
 
     /// Writes chatd, chatctl and their licences into `NAME.tar.gz`, which unpacks into the folder `NAME`.
-    /// It refuses programs that need a library of the compiler.
     pub(crate) fn write_binaries(&self, folder: &Path, name: &str) -> Result<()> {
         let inside = Path::new(name);
         let programs = ["chatd", "chatctl"];
@@ -164,6 +163,7 @@ impl Options {
             .map(|(name, file)| (inside.join(name), file))
             .collect();
         for program in programs {
+            // The archive has no libraries, so those of any distribution must be enough.
             rootfs::shared_libraries(&self.program(program))?;
             let data = rootfs::stripped(&self.program(program))?;
             files.insert(inside.join(program), (0o755, data));

@@ -8,8 +8,7 @@ use crate::{
     steps::{answers, cargo, step},
 };
 
-/// The versions that were tried with `deny.toml` and the pinned toolchain: cargo's own, and the one that conda-forge has
-/// compiled.
+/// The version that cargo builds, and the newest one that conda-forge has compiled.
 const CARGO_DENY: &str = "0.22.3";
 const COMPILED_CARGO_DENY: &str = "0.19.0";
 
@@ -22,7 +21,7 @@ const COMPILERS: &[Need] = &[
     ("cmake", "cmake", &["--version"]),
     ("make", "make", &["--version"]),
 ];
-/// What the tests need.
+/// What the tests need, apart from Go, the JDK and Maven, of which Debian has older versions than the project requires.
 const TOOLS: &[Need] = &[
     ("opus-tools", "opusenc", &["--version"]),
     ("python3-venv", "python3", &["-c", "import venv, ensurepip"]),
@@ -40,9 +39,6 @@ const TOOLS: &[Need] = &[
     ("firefox-esr", "firefox-esr", &["--version"]),
     ("jq", "jq", &["--version"]),
     ("curl", "curl", &["--version"]),
-    ("default-jdk-headless", "javac", &["-version"]),
-    ("maven", "mvn", &["--version"]),
-    ("golang-go", "go", &["version"]),
 ];
 
 /// Fails with the command that installs what the build lacks. It installs nothing itself.

@@ -108,10 +108,7 @@ impl CrashReport {
 
     fn panicked(&mut self, ended: &Ended, unix_ms: u64) {
         self.reason = ended.to_string();
-        let mut end = self.reason.len().min(REASON_BYTES);
-        while !self.reason.is_char_boundary(end) {
-            end -= 1;
-        }
+        let end = self.reason.floor_char_boundary(REASON_BYTES);
         self.reason.truncate(end);
         self.unix_ms = unix_ms;
         let Some(place) = ended.place else { return };

@@ -1,4 +1,4 @@
-//! Compiles code that was written against a release, so that a break of the stable Rust API fails the build.
+//! Compiles code that was written against a release up to 0.1.5, so that a break of the stable Rust API fails the build.
 //!
 //! `api.rs` has a struct literal or an exhaustive match for each public type of the stable crates. It
 //! also pins the types of fields, constants and functions, which cargo-semver-checks does not compare.

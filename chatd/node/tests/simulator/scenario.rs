@@ -177,8 +177,9 @@ impl Scenario {
             8 | 19 => Level::INITIAL,
             9 => LEVEL_4,
             10 | 21 => LEVEL_3,
-            20 if seed % 66 == 64 => LEVEL_5,
-            20 => RELEASED_LEVEL,
+            // Every third of these seeds begins at the released level.
+            20 if seed % 66 == 64 => RELEASED_LEVEL,
+            20 => LEVEL_5,
             _ => Level::SUPPORTED,
         };
         let upgrades = first_level < Level::SUPPORTED;

@@ -16,12 +16,12 @@ pub(crate) const LONG_FAULTS: u64 = 150;
 /// These include one node, upgrades, membership changes, backups, webhooks, corrupt segments and retention.
 pub(crate) const DOUBLINGS: &[u64] = &[
     1_000_000, 1_000_001, 1_000_002, 1_000_003, 1_000_005, 1_000_007, 1_000_008, 1_000_010,
-    1_000_011, 1_000_014, 1_000_016, 1_000_019,
+    1_000_011, 1_000_014, 1_000_016, 1_000_019, 1_000_030,
 ];
 
 /// The seeds of the model test.
 pub(crate) const MODEL: &[u64] = &[
-    0, 2, 8, 9, 14, 19, 20, 69, 502, 2399, 3053, 3275, 1_000_001, 1_000_502,
+    0, 2, 8, 9, 14, 19, 20, 64, 69, 502, 2399, 3053, 3275, 1_000_001, 1_000_502,
 ];
 /// A long run adds these, of which the higher ones have rare orders of steps.
 pub(crate) const LONG_MODEL: &[u64] = &[

@@ -167,6 +167,7 @@ pub(crate) async fn watch_exhaustion(shards: Shards) {
         let pause_ms = if percent_of(limit) < WATCHED_PERCENT {
             LOOK_MS
         } else {
+            // Freed pages count towards the limit until they are returned.
             mimalloc::collect(true);
             EXHAUSTION_CHECK_MS
         };
