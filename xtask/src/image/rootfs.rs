@@ -14,7 +14,6 @@ use super::{
     licenses,
     oci::{Files, USER},
 };
-use crate::steps::stdout;
 
 /// The folder of an image's licence texts.
 pub(super) const LICENSES: &str = "usr/share/licenses";
@@ -87,18 +86,21 @@ pub(super) fn stripped(program: &Path) -> Result<Vec<u8>> {
 /// The loader searches only its built-in folders, as it does in an image and on a machine without the compiler. Its cache
 /// or the program's `RUNPATH` could lead to the compiler's copy of `libgcc_s`, which belongs to no package.
 pub(super) fn shared_libraries(program: &Path) -> Result<Vec<String>> {
-    let mut loader = Command::new("ld.so");
-    loader
+    let output = Command::new("ld.so")
         .args(["--inhibit-cache", "--inhibit-rpath", "", "--list"])
         .arg(program)
         .env_remove("LD_LIBRARY_PATH")
-        .env_remove("LD_PRELOAD");
-    let listing = stdout(&mut loader).with_context(|| {
-        format!(
-            "{} does not run with the distribution's libraries alone",
-            program.display()
-        )
-    })?;
+        .env_remove("LD_PRELOAD")
+        .output()
+        .context("cannot run ld.so")?;
+    // The loader reports a missing version of a symbol, but does not fail for it.
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success() && !errors.contains("not found"),
+        "{} does not run with the distribution's libraries alone: {errors}",
+        program.display()
+    );
+    let listing = String::from_utf8_lossy(&output.stdout);
     let paths = listing.split_whitespace().filter(|it| it.starts_with('/'));
     Ok(paths.map(str::to_owned).collect())
 }
@@ -106,6 +108,7 @@ pub(super) fn shared_libraries(program: &Path) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::steps::stdout;
 
     /// Compiles a program that needs the library `name`, and that finds a private copy of it through `RUNPATH`.
     fn program_with_private_library(folder: &Path, name: &str, main: &str) -> PathBuf {
