@@ -33,6 +33,8 @@ pub(crate) fn open(
         .with_bucket_name(bucket)
         .with_base_url(&endpoint)
         .with_retry(RETRY)
+        // A batch goes to another API than the objects, which a proxy or a compatible service may lack.
+        .with_disable_bulk_delete(true)
         .with_http_connector(transport.clone());
     let inherited = variables
         .first(&["GOOGLE_APPLICATION_CREDENTIALS"])
