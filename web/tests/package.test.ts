@@ -241,9 +241,12 @@ test("the installed package has types that catch a wrong event name, and runs as
     chat.on("mesage", () => {});`;
   app.write({ "typed.mts": source, "typed.cts": source, "old.ts": source });
   assert.equal(await shell(`${TSC} --module node16 typed.mts typed.cts`), "");
+  // TypeScript 7 lacks this resolution, which projects on version 6 may still use.
   const older = "--noEmit false --module commonjs --moduleResolution node10 --ignoreDeprecations 6.0";
   assert.equal(
-    await shell(`${TSC} ${older} old.ts && node --no-experimental-require-module old.js`),
+    await shell(
+      `${TSC.replace("bin/tsc", "bin/tsc6")} ${older} old.ts && node --no-experimental-require-module old.js`,
+    ),
     "function connecting\n",
   );
 });
