@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         let key = fs::read(&own).and_then(|bytes| chat_net::pem::private_key(&bytes));
         KeyPair::try_from(&key.map_err(io(own))?)?
     } else {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = authority(options)?.self_signed(&key)?;
         write(CA_NAME, &key, &certificate.pem())?;
         key
@@ -87,7 +87,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
                  the node, and peers connect to peer.advertise",
             ));
         }
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut node = params(options, vec![name.clone()], name)?;
         node.use_authority_key_identifier_extension = true;
         node.key_usages = vec![KeyUsagePurpose::DigitalSignature];

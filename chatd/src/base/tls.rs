@@ -279,12 +279,15 @@ pub(crate) fn dev_files(data: &PrivateDir) -> Result<Files, TlsError> {
     }
     let make = |error: rcgen::Error| TlsError::Make(error.to_string());
     let names = ["localhost", "127.0.0.1", "::1"].map(String::from);
-    let key = rcgen::KeyPair::generate().map_err(make)?;
+    // rcgen's default is P-384, whose signature makes each handshake several times as expensive.
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(make)?;
     let mut parameters = rcgen::CertificateParams::new(names).map_err(make)?;
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters
         .distinguished_name
         .push(rcgen::DnType::CommonName, "chatd");
+    // Strict verifiers, such as that of Python's `cryptography`, require this extension.
+    parameters.use_authority_key_identifier_extension = true;
     let certificate = parameters.self_signed(&key).map_err(make)?;
     // The key is written first, because a certificate without its key would never be replaced.
     let write = |name, text: String| folder.replace(name, text.as_bytes());

@@ -124,7 +124,7 @@ impl Authority {
             _ => {
                 // The name is unique, so a certificate's issuer name identifies its authority.
                 let name = format!("chatd {role} {:016x}", rand::random::<u64>());
-                let key = KeyPair::generate()?;
+                let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
                 let certificate = ca_params(&name, now)?.self_signed(&key)?;
                 data.insert(certificate_entry.clone(), certificate.pem());
                 data.insert(key_entry, key.serialize_pem());
@@ -167,7 +167,7 @@ impl Authority {
 
         let mut data = live.clone();
         if is_due {
-            let key = KeyPair::generate()?;
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
             let mut params = params("chatd", &request.names, now, request.lifetime)?;
             params.use_authority_key_identifier_extension = true;
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -93,13 +93,13 @@ fn register(
     authority
         .distinguished_name
         .push(DnType::CommonName, "chatd nodes");
-    let key = KeyPair::generate().map_err(failed)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let authority = CertifiedIssuer::self_signed(authority, key).map_err(failed)?;
     whole.replace(AUTHORITY, authority.pem().as_bytes())?;
     let mut members = Vec::new();
     for (number, (folder, own)) in (1..).zip(nodes) {
         let name = format!("node-{number}");
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let certificate = CertificateParams::new([name.clone()]).map_err(failed)?;
         let certificate = certificate.signed_by(&key, &authority).map_err(failed)?;
         let node = format!("{:016x}", rand::random::<u64>().max(1));

@@ -73,7 +73,13 @@ fn assert_done(answer: &Body) {
 
 fn settings(folder: &std::path::Path) -> [String; 3] {
     let vapid = folder.join("vapid.pem");
-    std::fs::write(&vapid, rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap();
+    std::fs::write(
+        &vapid,
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .unwrap()
+            .serialize_pem(),
+    )
+    .unwrap();
     [
         format!("push.vapid_key_file={}", vapid.display()),
         "push.contact=mailto:ops@example.com".into(),

@@ -100,7 +100,7 @@ fn tokens_from_a_key_of_openssl_log_in() -> Result<()> {
 fn an_unusable_key_is_refused_with_the_command_that_makes_one() -> Result<()> {
     let folder = scratch::folder()?;
     let key = folder.path().join("key.pem");
-    let p256 = KeyPair::generate()?;
+    let p256 = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     for (text, expected) in [
         (String::new(), "standard input is empty"),
         (p256.public_key_pem(), "does not hold a usable private key"),

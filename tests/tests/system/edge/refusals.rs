@@ -192,7 +192,7 @@ fn the_proxy_protocol_is_accepted_from_trusted_proxies_only() {
 fn an_expired_certificate_is_reported_until_it_is_renewed() {
     let folder = scratch::folder().unwrap();
     let [certificate, key] = ["cert.pem", "key.pem"].map(|name| folder.path().join(name));
-    let pair = rcgen::KeyPair::generate().unwrap();
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     std::fs::write(&key, pair.serialize_pem()).unwrap();
     let issue = |year| {
         let mut parameters = rcgen::CertificateParams::default();

@@ -85,7 +85,7 @@ impl Providers {
         let listeners = [bind().unwrap(), bind().unwrap()];
         let [apple, google] = listeners.each_ref().map(|it| it.local_addr().unwrap());
 
-        let apns_key = KeyPair::generate().unwrap();
+        let apns_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         std::fs::write(folder.join(APNS_KEY), p8(&apns_key)).unwrap();
         let fcm_key = KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
         let account = json!({
