@@ -8,6 +8,7 @@
 
   <properties>
     <chatd.version>0.1.7</chatd.version>
+    <kotlin.version>2.5.0</kotlin.version>
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
     <kotlin.compiler.jvmTarget>25</kotlin.compiler.jvmTarget>
   </properties>
@@ -21,6 +22,11 @@
 
   <dependencies>
     <dependency>
+      <groupId>org.jetbrains.kotlin</groupId>
+      <artifactId>kotlin-stdlib</artifactId>
+      <version>${kotlin.version}</version>
+    </dependency>
+    <dependency>
       <groupId>dev.chat</groupId>
       <artifactId>chatd-jvm</artifactId>
       <version>${chatd.version}</version>
@@ -33,7 +39,7 @@
       <plugin>
         <groupId>org.jetbrains.kotlin</groupId>
         <artifactId>kotlin-maven-plugin</artifactId>
-        <version>2.5.0</version>
+        <version>${kotlin.version}</version>
       </plugin>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
