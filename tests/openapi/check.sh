@@ -4,7 +4,7 @@
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 chatd=$(realpath "${CHATD:-$here/../../target/debug/chatd}")
-version=7.29.0
+version=7.27.0
 
 mkdir -p "$here/../../.cache/openapi"
 cd "$here/../../.cache/openapi"
