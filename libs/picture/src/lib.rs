@@ -2,6 +2,7 @@
 //! makes a thumbnail of the first two formats.
 
 mod heif;
+mod jpeg;
 
 use std::{
     io::{self, Cursor, Read},
@@ -13,7 +14,6 @@ use chat_wire::frame::Dimensions;
 use image::{DynamicImage, ImageFormat, metadata::Orientation};
 use img_parts::{
     DynImage, ImageEXIF as _, ImageICC as _,
-    jpeg::{Jpeg, markers},
     png::PngChunk,
     riff::RiffContent,
     webp::{CHUNK_VP8X, CHUNK_XMP, WebP},
@@ -77,7 +77,7 @@ fn is_picture(start: &[u8]) -> bool {
     let is_webp = start.starts_with(b"RIFF") && start.get(8..12) == Some(b"WEBP");
     is_webp
         || heif::mime_type(start).is_some()
-        || start.starts_with(b"\xff\xd8\xff")
+        || start.starts_with(jpeg::SIGNATURE)
         || start.starts_with(b"\x89PNG\r\n")
 }
 
@@ -86,30 +86,6 @@ fn orientation_only(orientation: Orientation) -> Option<Bytes> {
     let mut exif = b"MM\0\x2a\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0".to_vec();
     exif.extend([orientation.to_exif(), 0, 0, 0, 0, 0, 0]);
     (orientation != Orientation::NoTransforms).then(|| exif.into())
-}
-
-/// Keeps of the optional segments only JFIF, the colour profile and Adobe's colour transform. Phones append
-/// further pictures and videos with metadata of their own, so the file ends with its first picture.
-fn strip_jpeg(mut jpeg: Jpeg, exif: Option<Bytes>) -> Bytes {
-    jpeg.segments_mut()
-        .retain(|segment| match segment.marker() {
-            markers::APP0 | markers::APP14 => true,
-            markers::APP2 => segment.contents().starts_with(b"ICC_PROFILE"),
-            markers::APP1..=markers::APP15 | markers::COM => false,
-            _ => true,
-        });
-    jpeg.set_exif(exif);
-    let headers = jpeg
-        .segments()
-        .iter()
-        .take_while(|segment| !segment.has_entropy());
-    let scan_at = 2 + headers.map(|segment| segment.len()).sum::<usize>();
-    let mut bytes = jpeg.encoder().bytes();
-    let mut scan = bytes.get(scan_at..).unwrap_or_default().windows(2);
-    if let Some(end) = scan.position(|pair| pair == [0xff, markers::EOI]) {
-        bytes.truncate(scan_at + end + 2);
-    }
-    bytes
 }
 
 fn strip_webp(mut webp: WebP, exif: Option<Bytes>) -> Bytes {
@@ -194,7 +170,12 @@ impl Picture {
                 thumbnail: None,
             });
         }
-        let parsed = DynImage::from_bytes(original)
+        // The parser does not accept every JPEG file that browsers show, so it reads the cleaned one.
+        let file = match original.starts_with(jpeg::SIGNATURE) {
+            true => jpeg::strip(&original).ok_or(malformed)?.into(),
+            false => original,
+        };
+        let parsed = DynImage::from_bytes(file.clone())
             .ok()
             .flatten()
             .ok_or(malformed)?;
@@ -204,7 +185,7 @@ impl Picture {
         let exif = orientation.and_then(orientation_only);
         let colours = Colours::of(&parsed);
         let (mime_type, bytes) = match parsed {
-            DynImage::Jpeg(jpeg) => ("image/jpeg", strip_jpeg(jpeg, exif)),
+            DynImage::Jpeg(_) => ("image/jpeg", file),
             DynImage::Png(mut png) => {
                 png.chunks_mut().retain(|chunk| {
                     !matches!(&chunk.kind(), b"tEXt" | b"zTXt" | b"iTXt" | b"tIME")

@@ -75,28 +75,44 @@ function toBytes(text: string): Bytes {
 }
 
 /**
- * Keeps of the optional segments only JFIF, the colour profile, Adobe's colour transform and the orientation. Phones append
- * further pictures and videos with metadata of their own, so the file ends with its first picture.
+ * Keeps of the optional segments only the JFIF header, the colour profile, Adobe's colour transform and the orientation. Phones
+ * append further pictures and videos with metadata of their own, so the file ends with its first picture. Browsers skip stray
+ * bytes between segments and show a file that is cut short after the start of a scan, so both are accepted.
  */
 function stripJpeg(bytes: Bytes): Bytes[] {
-  const view = new DataView(bytes.buffer);
   const kept = [bytes.subarray(0, 2)];
-  let at = 2;
-  while (view.getUint16(at) !== 0xffda) {
-    const marker = view.getUint16(at);
-    if (marker < 0xff00) throw new RangeError();
-    const end = marker === 0xffff ? at + 1 : at + 2 + view.getUint16(at + 2);
-    const isOptional = marker > 0xffe0 && marker !== 0xffee;
-    if (!isOptional || text(bytes, at + 4, 11) === "ICC_PROFILE") kept.push(bytes.subarray(at, end));
-    else if (text(bytes, at + 4, 6) === EXIF_PREFIX) {
-      const exif = orientationOnly(bytes.subarray(at + 4, end));
+  let hasScan = false;
+  for (let at = 2, marker = 0; at < bytes.length && marker !== 0xd9;) {
+    const start = nextMarker(bytes, at);
+    if (marker === 0xda) kept.push(bytes.subarray(at, start));
+    marker = bytes[start + 1] ?? 0;
+    at = start + 2 + (marker === 0xd9 ? 0 : Math.max(2, ((bytes[start + 2] ?? 0) << 8) | (bytes[start + 3] ?? 0)));
+    if (at > bytes.length) break;
+    hasScan ||= marker === 0xda;
+    const data = bytes.subarray(start + 4, at);
+    const head = text(data, 0, 12);
+    if (marker < 0xe0 || (marker === 0xe2 && head === "ICC_PROFILE\0")) kept.push(bytes.subarray(start, at));
+    // The two zeros are the width and the height of the thumbnail.
+    else if (marker === 0xe0 && data.length >= 14 && head.startsWith("JFIF\0"))
+      kept.push(toBytes(`\xff\xe0\0\x10${head}\0\0`));
+    else if (marker === 0xee && data.length >= 12 && head.startsWith("Adobe"))
+      kept.push(toBytes(`\xff\xee\0\x0e${head}`));
+    else if (marker === 0xe1 && head.startsWith(EXIF_PREFIX)) {
+      const exif = orientationOnly(data);
       if (exif) kept.push(toBytes(`\xff\xe1\0\x22${EXIF_PREFIX}${exif}`));
     }
-    at = end;
   }
-  let end = at;
-  while (end < bytes.length && !(bytes[end] === 0xff && bytes[end + 1] === 0xd9)) end++;
-  return [...kept, bytes.subarray(at, end + 2)];
+  if (!hasScan) throw new RangeError();
+  return kept;
+}
+
+/** Where the next segment or the end of the picture starts. Fill bytes, escaped bytes and restart markers start neither. */
+function nextMarker(bytes: Bytes, at: number): number {
+  for (; (at = bytes.indexOf(0xff, at)) >= 0; at++) {
+    const code = bytes[at + 1] ?? 0;
+    if (code >= 0xc0 && code < 0xff && (code < 0xd0 || code > 0xd8)) return at;
+  }
+  return bytes.length;
 }
 
 /** 26 bytes of EXIF data with the orientation as their only field, since the picture would otherwise turn. */
