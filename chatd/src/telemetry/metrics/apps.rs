@@ -45,13 +45,32 @@ pub(crate) struct App {
 }
 
 impl App {
-    /// The encoder does not escape a value.
     pub(super) fn new(name: &str) -> Self {
-        let app = name.replace('\\', "\\\\").replace('"', "\\\"");
-        Self { app }
+        Self { app: name.into() }
     }
 }
 
 impl super::catalog::LabelNames for App {
     const LABELS: &'static [&'static str] = &["app"];
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus_client::{
+        encoding::text::encode,
+        metrics::{counter::Counter, family::Family},
+        registry::Registry,
+    };
+
+    use super::App;
+
+    #[test]
+    fn the_name_of_an_app_is_escaped_once() {
+        let family = Family::<App, Counter>::default();
+        family.get_or_create(&App::new(r#"a"b\c"#)).inc();
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register("sends", "Sends", family);
+        encode(&mut text, &registry).unwrap();
+        assert!(text.contains(r#"{app="a\"b\\c"} 1"#), "{text}");
+    }
 }
