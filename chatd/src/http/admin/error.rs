@@ -75,7 +75,7 @@ pub(super) fn with_code(mut response: Response) -> Response {
     let code = match response.status() {
         _ if response.headers().contains_key(ERROR_CODE_HEADER) => return response,
         StatusCode::NOT_FOUND => ErrorCode::NotFound,
-        StatusCode::REQUEST_TIMEOUT => ErrorCode::Timeout,
+        StatusCode::REQUEST_TIMEOUT | StatusCode::GATEWAY_TIMEOUT => ErrorCode::Timeout,
         StatusCode::CONFLICT => ErrorCode::Conflict,
         StatusCode::BAD_GATEWAY => ErrorCode::PeerUnreachable,
         status if status.is_client_error() => ErrorCode::InvalidRequest,

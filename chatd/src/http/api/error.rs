@@ -55,6 +55,7 @@ impl Error {
                 status,
                 StatusCode::SERVICE_UNAVAILABLE
                     | StatusCode::REQUEST_TIMEOUT
+                    | StatusCode::GATEWAY_TIMEOUT
                     | StatusCode::TOO_MANY_REQUESTS
             ),
         }
@@ -163,6 +164,10 @@ pub(super) fn as_json(response: Response) -> Response {
             "the body is longer than 2 MiB: send smaller batches",
         ),
         StatusCode::REQUEST_TIMEOUT => (
+            "TIMEOUT",
+            "the body took too long to arrive: repeat the request",
+        ),
+        StatusCode::GATEWAY_TIMEOUT => (
             "TIMEOUT",
             "the request took too long, and may have taken effect: repeat it",
         ),

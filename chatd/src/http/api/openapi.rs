@@ -9,7 +9,7 @@ use super::error::ErrorResponse;
 
 mod webhooks;
 
-const ERRORS: [(&str, &str); 8] = [
+const ERRORS: [(&str, &str); 11] = [
     (
         "400",
         "A parameter or the body is not valid, or exceeds a limit.",
@@ -21,14 +21,26 @@ const ERRORS: [(&str, &str); 8] = [
         "The user, group, member or webhook does not exist in this app.",
     ),
     (
+        "408",
+        "The body has not arrived in time. Repeat the request.",
+    ),
+    (
         "409",
         "The request conflicts with the current state or with an earlier request.",
     ),
     ("413", "The body or the content is too large."),
     ("429", "The app has exceeded its rate limit at this node."),
     (
+        "500",
+        "The server has failed. The request may have taken effect.",
+    ),
+    (
         "503",
         "The cluster cannot serve the request now. Repeat it.",
+    ),
+    (
+        "504",
+        "The request took too long, and may have taken effect.",
     ),
 ];
 

@@ -131,7 +131,7 @@ impl Port {
         let body = match timeout(HEAD_TIMEOUT, body).await {
             Ok(Ok(body)) => body,
             Ok(Err(refusal)) => return refusal(),
-            Err(_) => return late(),
+            Err(_) => return late_body(),
         };
         // The routes treat a chunked body like any other.
         if is_chunked {
@@ -147,11 +147,19 @@ impl Port {
         };
         let routes = TowerToHyperService::new(self.router.clone());
         let answer = routes.call(Request::from_parts(head, Body::from(body)));
-        let Ok(response) = timeout(within, answer).await.unwrap_or_else(|_| Ok(late()));
+        let Ok(response) = timeout(within, answer)
+            .await
+            .unwrap_or_else(|_| Ok(late_handler()));
         response
     }
 }
 
-fn late() -> Response<Body> {
+fn late_body() -> Response<Body> {
     (StatusCode::REQUEST_TIMEOUT, "the request took too long\n").into_response()
+}
+
+/// The request may have taken effect, so it gets no 408, which HTTP clients repeat by themselves.
+fn late_handler() -> Response<Body> {
+    let late = "the request took too long, and may have taken effect\n";
+    (StatusCode::GATEWAY_TIMEOUT, late).into_response()
 }
