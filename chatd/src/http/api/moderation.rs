@@ -29,6 +29,8 @@ use super::{
 use crate::shards::caller::{Caller, unexpected};
 use crate::workers::app_json::{Event, Id};
 
+/// Real times are in this range in milliseconds, and outside it in seconds or microseconds.
+const PLAUSIBLE_MS: std::ops::Range<u64> = 100_000_000_000..100_000_000_000_000;
 /// The events on each side of a reported message.
 const CONTEXT_EVENTS: u32 = 5;
 /// The most reads of one request that deletes messages. It also ends with the first read that finds some.
@@ -54,7 +56,7 @@ pub(super) struct LogQuery {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DeletionRequest {
-    /// The time of the oldest one, in ms since 1970.
+    /// The time of the oldest one, in ms since 1970, or 0 for all. A time in seconds or microseconds is refused.
     since_ms: u64,
     /// The `next_cursor` of the previous response.
     cursor: Option<String>,
@@ -229,6 +231,11 @@ pub(super) async fn delete_recent_messages(
     context.api.caller.check_feature(Feature::Moderation)?;
     let DeletionRequest { since_ms, cursor } = input::json(&body)?;
     context.audit.add("since_ms", since_ms);
+    if since_ms != 0 && !PLAUSIBLE_MS.contains(&since_ms) {
+        return Err(Error::invalid(
+            "`since_ms` has another unit: give milliseconds since 1970, or 0 for all messages",
+        ));
+    }
     let name = context.name("user")?;
     let user = context.user("user", name)?;
     let mut place = Some(match cursor {

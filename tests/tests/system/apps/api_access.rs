@@ -33,7 +33,7 @@ fn operations(url: &str) -> Vec<(&'static str, &'static str, &'static str, Value
             "messages:write",
             "POST",
             "/users/{user}/message-deletions",
-            json!({"since_ms": u64::MAX}),
+            json!({"since_ms": 99_000_000_000_000_u64}),
         ),
         (
             "messages:write",

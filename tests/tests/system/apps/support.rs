@@ -172,6 +172,13 @@ fn a_moderator_reads_the_context_resolves_all_reports_and_deletes_recent_spam() 
         moderator.ok("DELETE", &first(), Value::Null);
     }
     moderator.put("/users/mal/sanctions/ban", json!({}));
+    let in_seconds = json!({"since_ms": 1_800_000_000});
+    assert_eq!(
+        moderator
+            .call("POST", "/users/mal/message-deletions", &in_seconds)
+            .0,
+        400
+    );
     let (mut request, mut deleted) = (json!({"since_ms": since_ms}), 0);
     loop {
         let mut answer = moderator.post("/users/mal/message-deletions", request.clone());
