@@ -147,8 +147,7 @@ async fn hooks(plan: &Plan, chat: &Chat, api: &str) -> Result<()> {
     let mut p99_ms = [Vec::new(), Vec::new(), Vec::new()];
     for side in turns::order(sides.len(), plan.rounds.into()) {
         if let Some((app, address)) = sides[side] {
-            let hook =
-                json!({"url": format!("http://{address}/"), "events": ["message.before_send"]});
+            let hook = json!({"url": format!("http://{address}/"), "events": ["message.before_send"], "fail_closed": false});
             call(api, "PUT", &format!("{app}/webhooks/bench"), &hook).await?;
         }
         sleep(HOOK_APPLIES).await;

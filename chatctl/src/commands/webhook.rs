@@ -29,9 +29,9 @@ pub(crate) enum Action {
         /// How long a message waits for the answer to `message.before_send` [default: 1000].
         #[arg(long, value_name = "MS")]
         timeout_ms: Option<u32>,
-        /// Hold a message back if `message.before_send` gets no valid answer, instead of sending it.
-        #[arg(long)]
-        fail_closed: bool,
+        /// Hold a message back if `message.before_send` gets no valid answer, instead of sending it. A new hook does so unless this is `false`.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        fail_closed: Option<bool>,
     },
     /// List the endpoints with the sizes of their queues.
     List,
@@ -70,9 +70,8 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             fail_closed,
         } => {
             let mut body = json!({"url": url, "events": events, "retry_seconds": retry});
-            // An older server refuses these fields.
-            if timeout_ms.is_some() || fail_closed {
-                body["timeout_ms"] = json!(timeout_ms);
+            body["timeout_ms"] = json!(timeout_ms);
+            if let Some(fail_closed) = fail_closed {
                 body["fail_closed"] = json!(fail_closed);
             }
             let answer = api.call("PUT", &path(&name, ""), Some(body)).await?;

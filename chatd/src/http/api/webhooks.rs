@@ -56,9 +56,9 @@ pub(super) struct WebhookUpdate {
     /// How long a message waits for the answer to `message.before_send`. The default is 1,000.
     #[schema(minimum = 1, maximum = 5000)]
     timeout_ms: Option<u32>,
-    /// Whether a message without such an answer is held back. By default it is sent.
-    #[serde(default)]
-    fail_closed: bool,
+    /// Whether a message without such an answer is held back instead of sent. The default is true, and an existing
+    /// hook keeps its value.
+    fail_closed: Option<bool>,
 }
 
 /// An endpoint.
@@ -217,13 +217,17 @@ pub(super) async fn put_webhook(
     let timeout_ms = match update.timeout_ms {
         None if has(EventKind::BeforeSend) => DEFAULT_TIMEOUT_MS,
         Some(ms @ 1..=MAX_TIMEOUT_MS) if has(EventKind::BeforeSend) => ms,
-        None if !update.fail_closed => 0,
+        None if update.fail_closed != Some(true) => 0,
         _ => {
             let invalid = format!(
                 "`timeout_ms`, from 1 to {MAX_TIMEOUT_MS}, and `fail_closed` are for the event message.before_send"
             );
             return Err(Error::invalid(invalid));
         }
+    };
+    let fails_closed = match update.fail_closed {
+        None if has(EventKind::BeforeSend) => default_fails_closed(&context).await?,
+        given => given.unwrap_or_default(),
     };
     let secret = match &update.secret {
         Some(text) => signature::parse_secret(text).ok_or_else(|| {
@@ -244,7 +248,7 @@ pub(super) async fn put_webhook(
                 .fold(0, |bits, it| bits | it.kind().bit()),
             retry_ms: u64::from(retry_seconds) * 1000,
             timeout_ms,
-            fails_closed: update.fail_closed,
+            fails_closed,
             url_revision: 0,
             has_source_url: false,
         },
@@ -488,6 +492,15 @@ async fn dead_letters(
 async fn endpoints(context: &Context) -> Result<Vec<Endpoint>, Error> {
     let app = Subscription::hash_of(&context.app);
     Ok(subscriptions::of_app(&context.api.caller, app).await?.1)
+}
+
+/// A new hook fails closed, and the one that the path names keeps its choice.
+async fn default_fails_closed(context: &Context) -> Result<bool, Error> {
+    let name = context.name("webhook")?;
+    let is_this_hook =
+        |it: &Endpoint| it.name == name && it.events & EventKind::BeforeSend.bit() != 0;
+    let existing = endpoints(context).await?.into_iter().find(is_this_hook);
+    Ok(existing.is_none_or(|it| it.fails_closed))
 }
 
 /// The endpoint that the path names.

@@ -187,7 +187,14 @@ async fn a_failing_hook_that_fails_closed_holds_messages_back() -> Result<()> {
     let (alice, _events) = connect(&node, "alice").await?;
     let (carol, _events) = connect(&node, "carol").await?;
     let (_bob, mut events) = connect(&node, "bob").await?;
-    api.put("/webhooks/filter", hook(&closed, 200, true));
+    let unset = json!({"url": closed.url, "events": ["message.before_send"], "timeout_ms": 200});
+    api.put("/webhooks/filter", hook(&closed, 200, false));
+    assert_eq!(
+        api.put("/webhooks/filter", unset.clone())["fail_closed"],
+        false
+    );
+    api.ok("DELETE", "/webhooks/filter", Value::Null);
+    assert_eq!(api.put("/webhooks/filter", unset)["fail_closed"], true);
     let mut held = Vec::new();
     for (client, text) in [(&alice, "hanging"), (&carol, "invalid")] {
         held.push(
