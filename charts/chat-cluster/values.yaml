@@ -64,6 +64,7 @@ tls: {}
 auth: {}
 #  jwks:
 #    url: https://accounts.example.com/jwks.json
+#  issuer: https://accounts.example.com
 #  audience: chat
 
 # The HTTPS API for your backend, behind the Service <name>-api. See docs/kubernetes/server-api.md.

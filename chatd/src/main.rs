@@ -67,12 +67,7 @@ fn run() -> ExitCode {
     if let Err(error) = logging::start(&settings) {
         return refuse(format, &format!("{error:#}"), WRONG_SETTINGS);
     }
-    for name in settings::unknown_variables(&sources) {
-        tracing::warn!(
-            name,
-            "this environment variable matches no setting and is ignored"
-        );
-    }
+    warn_about(&sources, &settings);
     if flags.auto_configure && !needs_keys {
         tracing::info!(
             "--auto-configure has no effect, because the settings name a cluster or a way to log in"
@@ -118,6 +113,19 @@ fn run() -> ExitCode {
     }
 }
 
+/// Logs the doubtful settings that do not prevent a start.
+fn warn_about(sources: &Sources, settings: &Settings) {
+    for name in settings::unknown_variables(sources) {
+        tracing::warn!(
+            name,
+            "this environment variable matches no setting and is ignored"
+        );
+    }
+    for problem in server::upgrade_check::problems(sources, settings, None) {
+        tracing::warn!("{problem}");
+    }
+}
+
 async fn read_backups(flags: &Flags, settings: &Settings) -> ExitCode {
     let (result, failed) = match &flags.verify_backup {
         Some(id) => {
@@ -146,7 +154,10 @@ fn refuse(format: LogFormat, message: &str, code: u8) -> ExitCode {
 /// Checks the settings. The reasons are plain lines in every log format, because callers show them to people.
 fn check_config(sources: &Sources, level: Option<u32>) -> ExitCode {
     let mut problems = match settings::load(sources) {
-        Ok(settings) => server::check::problems(&settings),
+        Ok(settings) => {
+            let of_upgrade = server::upgrade_check::problems(sources, &settings, level);
+            [server::check::problems(&settings), of_upgrade].concat()
+        }
         Err(error) => error.0.iter().map(ToString::to_string).collect(),
     };
     problems.extend(level.and_then(server::check::level_problem));

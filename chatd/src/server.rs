@@ -28,6 +28,7 @@ mod role;
 mod shard_startup;
 mod snapshot;
 mod threads;
+pub mod upgrade_check;
 mod volume;
 
 use std::{

@@ -30,6 +30,8 @@ pub use value::{LogFormat, Loss, RestoreMode};
 
 /// The prefix of the environment variables.
 const PREFIX: &str = "CHATD_";
+/// The app of tokens that name none.
+pub(crate) const DEFAULT_APP: &str = "default";
 /// The variable that names the file; `--config` does the same.
 pub const CONFIG_VARIABLE: &str = "CHATD_CONFIG";
 
@@ -205,7 +207,7 @@ impl Given {
             }
         }
         for (name, text) in &sources.environment {
-            given.put_variable(name, text);
+            given.put_variable(name, text, problems);
         }
         for (key, text, flag) in &sources.flags {
             given.put(
@@ -231,16 +233,39 @@ impl Given {
     }
 
     /// Sets a value from a variable. One that matches no setting is ignored, and [`unknown_variables`] lists it.
-    fn put_variable(&mut self, name: &str, text: &str) {
-        if !name.starts_with(PREFIX) || name == CONFIG_VARIABLE {
-            return;
-        }
+    /// A blank one counts as unset, because templates pass their optional variables even without a value.
+    fn put_variable(&mut self, name: &str, text: &str, problems: &mut Vec<Problem>) {
         let row = TABLE.iter().find(|row| variable(row) == name);
-        if let Some(row) = row {
-            let origin = Origin::Environment(name.into());
+        let Some(row) = row.filter(|_| !text.trim().is_empty()) else {
+            return;
+        };
+        let origin = Origin::Environment(name.into());
+        // `docker run --env-file` keeps the quotes, which would turn a URL into the path of a folder.
+        if text.trim().starts_with(['"', '\'']) {
+            problems.push(Problem::Value {
+                origin,
+                key: row.key,
+                given: text.into(),
+                wanted: "written without quotes".into(),
+            });
+        } else {
             self.0.insert(row.key, (Raw::Text(text.into()), origin));
         }
     }
+}
+
+/// The blank variables whose settings the file sets.
+pub(crate) fn blank_overrides(sources: &Sources) -> Vec<String> {
+    let given = Given::read(sources, &mut Vec::new());
+    let is_in_file = |row: &&Row| matches!(given.0.get(row.key), Some((_, Origin::File { .. })));
+    // A variable with a value would have replaced the file's.
+    let is_set = |name: &String| sources.environment.iter().any(|it| it.0 == *name);
+    TABLE
+        .iter()
+        .filter(is_in_file)
+        .map(variable)
+        .filter(is_set)
+        .collect()
 }
 
 /// The variables that have the prefix but match no setting. They are not an error, because Kubernetes

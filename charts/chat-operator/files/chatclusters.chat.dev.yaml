@@ -60,7 +60,7 @@ spec:
                     minLength: 1
                     type: string
                   issuer:
-                    description: The issuer that a token's `iss` claim must name. When it is unset, the claim is not checked.
+                    description: The issuer that a token's `iss` claim must name. `jwks.url` needs it.
                     nullable: true
                     type: string
                   jwks:
@@ -1830,7 +1830,7 @@ spec:
                     - keySecretRef
                     type: object
                   nativeApps:
-                    description: The apps to which the APNs and FCM credentials belong. When it is empty, they serve every app.
+                    description: The apps to which the APNs and FCM credentials belong, or `*` for all. When it is empty, they serve the app `default`.
                     items:
                       minLength: 1
                       type: string

@@ -39,8 +39,9 @@ use self::keys::Keys;
 use self::refresh::{Freshness, Refresh};
 use self::rejection::Rejection;
 use crate::base::clock;
-use crate::settings::signer::Signer;
+use crate::settings::{DEFAULT_APP, signer::Signer};
 use crate::telemetry::metrics::{Metrics, Reason};
+use crate::workers::erasure::SERVER_NAME;
 
 /// Logins that wait for their turn at most; one more is OVERLOADED.
 const WAITING: usize = 4_096;
@@ -52,8 +53,6 @@ const CLOCK_SKEW_MS: u64 = 30_000;
 const RETRYABLE_SKEW_MS: u64 = 5 * 60_000;
 /// The pause before a client retries a login that failed for a passing reason.
 const RETRY_AFTER_MS: u64 = 2_000;
-/// The app of tokens that name none.
-const DEFAULT_APP: &str = "default";
 /// The prefix of a name that stands for a longer `sub`.
 const HASHED_NAME_PREFIX: &str = "sub-sha256:";
 
@@ -64,8 +63,10 @@ pub(crate) struct Rules {
     pub audiences: Vec<String>,
     /// Issuers of which a token must name one; with none it need not name any.
     pub issuers: Vec<String>,
-    /// Who may sign for which app. With none, every key signs for every app.
+    /// Who may sign for which app. With none, an outside key signs only for the default app.
     pub signers: Vec<Signer>,
+    /// Whether the key set may mark keys as the cluster's own. A provider's URL may not.
+    pub trusts_marks: bool,
     /// `dev:<name>` is a token. Only with every listener on loopback.
     pub dev: bool,
     /// The maximum size of a token.
@@ -266,11 +267,17 @@ impl Authenticator {
             return Err(Rejection::bad_token(&rejection::ISSUER, message).detail(detail));
         }
         let signers = &self.rules.signers;
-        if !signers.is_empty() && !signers.iter().any(|signer| signer.covers(app, kid, issuer)) {
+        let is_covered = if signers.is_empty() {
+            app == DEFAULT_APP || (self.rules.trusts_marks && self.keys.load().are_own())
+        } else {
+            signers.iter().any(|signer| signer.covers(app, kid, issuer))
+        };
+        if !is_covered {
             let message = "the server's auth.apps does not let the token's key or issuer sign for \
                            its app";
             let detail = format!(
-                "no rule covers app {app:?} with kid {shown_kid:?} or iss {shown_issuer:?}"
+                "no rule covers app {app:?} with kid {shown_kid:?} or iss {shown_issuer:?}, and without rules \
+                 only the app default is allowed"
             );
             return Err(Rejection::bad_token(&rejection::APP, message).detail(detail));
         }
@@ -388,6 +395,11 @@ fn identity(
                 "the token's {what} must have 1 to {MAX_NAME_BYTES} bytes and no control characters"
             )));
         }
+    }
+    if name == SERVER_NAME {
+        let reserved =
+            format!("the name {SERVER_NAME} is the backend's own: give the user another one");
+        return Err(Rejection::malformed(reserved));
     }
     Ok(Identity {
         app: app.into(),

@@ -53,10 +53,6 @@ pub(super) fn serve(settings: &Settings, listener: TcpListener, admin: &Arc<Admi
     if let Some(certificate) = admin.parts.gauges.admin_certificate.clone() {
         tls = Some(TlsAcceptor::from(certificate.tcp()?));
         tokio::spawn(watchdog.task("admin certificate", certificate.follow()));
-    } else if !settings.admin.listen.ip().is_loopback() {
-        tracing::warn!(
-            "the admin token travels unencrypted from other machines: set admin.certificate and admin.key"
-        );
     }
     tokio::spawn(watchdog.task("admin tokens", Arc::clone(&tokens).follow()));
     let expiry = expiry::log_problems(Arc::clone(admin));

@@ -22,6 +22,7 @@ pub(super) fn authenticator(
         audiences: auth.audience.clone(),
         issuers: auth.issuer.clone(),
         signers: auth.apps.clone(),
+        trusts_marks: auth.jwks_file.is_some(),
         dev: settings.dev,
         token_bytes: auth.token_bytes,
         subject_bytes: auth.subject_bytes,

@@ -1,5 +1,5 @@
 //! `chatd --check-config`: loads the files that the settings name, with the code that a start uses.
-//! It opens no socket and does not look at the data directory.
+//! It opens no socket and changes nothing.
 
 use std::path::PathBuf;
 

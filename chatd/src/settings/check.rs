@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use chat_proto::limits::Limits;
 
+use super::signer::By;
 use super::{Problem, Settings, all_loopback};
 
 /// Whether the client port accepts plain connections, TLS, or both.
@@ -110,15 +111,7 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
              `tls.allow_plain: true` behind a proxy that terminates TLS",
         );
     }
-    if !settings.admin.listen.ip().is_loopback() && settings.admin.token_file.is_none() {
-        wrong(
-            "`admin.listen` can be reached from other machines, so it needs `admin.token_file`; \
-             or set it to 127.0.0.1",
-        );
-    }
-    if settings.admin.read_token_file.is_some() && settings.admin.token_file.is_none() {
-        wrong("`admin.read_token_file` needs `admin.token_file`: without it no token is required");
-    }
+    admin(settings, &mut wrong);
     let has_port = |address: &String| {
         let port = address
             .rsplit_once(':')
@@ -168,6 +161,27 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
     }
     if settings.limits.frame_bytes < settings.cluster.content_bytes.saturating_add(464) {
         wrong("`limits.frame_bytes` must hold a content of `cluster.content_bytes` and 464 bytes");
+    }
+}
+
+fn admin(settings: &Settings, wrong: &mut impl FnMut(&str)) {
+    if !settings.admin.listen.ip().is_loopback() && settings.admin.token_file.is_none() {
+        wrong(
+            "`admin.listen` can be reached from other machines, so it needs `admin.token_file`; \
+             or set it to 127.0.0.1",
+        );
+    }
+    if !settings.admin.listen.ip().is_loopback()
+        && settings.admin.certificate.is_none()
+        && !settings.admin.allow_plain
+    {
+        wrong(
+            "`admin.listen` can be reached from other machines, whose tokens would travel in clear text: set \
+             `admin.certificate` and `admin.key`, or `admin.allow_plain: true` behind a proxy that terminates TLS",
+        );
+    }
+    if settings.admin.read_token_file.is_some() && settings.admin.token_file.is_none() {
+        wrong("`admin.read_token_file` needs `admin.token_file`: without it no token is required");
     }
 }
 
@@ -233,6 +247,14 @@ fn authentication(settings: &Settings, wrong: &mut impl FnMut(&str)) {
     }
     if auth.jwks_file.is_some() && auth.jwks_url.is_some() {
         wrong("`auth.jwks_file` and `auth.jwks_url` are both set: keep one of them");
+    }
+    let names_issuers =
+        !auth.apps.is_empty() && auth.apps.iter().all(|it| matches!(it.by, By::Issuer(_)));
+    if auth.jwks_url.is_some() && auth.issuer.is_empty() && !names_issuers {
+        wrong(
+            "`auth.jwks_url` needs `auth.issuer`, because providers such as Entra and Firebase sign for all \
+             their customers with the same keys: set it to the claim iss of your tokens",
+        );
     }
     if auth.audience.iter().all(String::is_empty) {
         wrong("`auth.audience` is empty: tokens for any other service would be accepted");

@@ -1,6 +1,6 @@
 //! The command line.
 
-use std::path::PathBuf;
+use std::{ffi::OsString, path::PathBuf};
 
 use clap::Parser;
 
@@ -27,7 +27,7 @@ pub struct Flags {
     pub auto_configure: bool,
     /// The settings file (YAML).
     #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
-    config: Option<PathBuf>,
+    config: Option<OsString>,
     /// The data directory.
     #[arg(long, value_name = "DIRECTORY")]
     data: Option<String>,
@@ -50,7 +50,7 @@ pub struct Flags {
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
     /// Checks the settings and the files that they name, and exits with 0, or with 2 and the
-    /// reasons. It opens no port and does not touch the data directory.
+    /// reasons. It opens no port and changes nothing. Before an upgrade, it also names the settings that changed defaults need.
     #[arg(long, conflicts_with = "print_configuration")]
     pub check_config: bool,
     /// With --check-config: also fails unless this version supports the feature level, which
@@ -111,7 +111,11 @@ impl Flags {
             flag(key, &Some(value.clone()), "--set");
         }
         Sources {
-            file: self.config.clone(),
+            file: self
+                .config
+                .as_ref()
+                .filter(|it| !it.is_empty())
+                .map(PathBuf::from),
             environment: environment.collect(),
             flags,
         }

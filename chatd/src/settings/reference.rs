@@ -14,6 +14,7 @@ Settings come from one YAML file (`--config FILE` or `CHATD_CONFIG`), then the e
 flags; later sources take precedence. They are read once, at start-up, and `chatd --check-config`
 validates them without starting a node. Every setting can be given as `--set section.name=value`,
 and some have their own flag (`chatd --help`). Variables and flags separate list items with commas.
+A blank variable counts as unset.
 
 A number may have an exponent, as Helm renders it (`1e+06`). A setting in bytes also takes a size
 (`512Mi`, `1.5Gi`, `10GB`), and a setting in ms or s takes a duration (`250ms`, `30s`, `1h30m`).
@@ -25,6 +26,7 @@ data: /var/lib/chatd
 listen: 0.0.0.0:7443
 auth:
   jwks_url: https://accounts.example.com/jwks.json
+  issuer: https://accounts.example.com
   audience: chat
 tls:
   certificate: /etc/chatd/tls.crt

@@ -138,6 +138,8 @@ settings! {{
         certificate: Option<PathBuf> = "", "", words("a path");
         /// Its private key (PEM).
         key: Option<PathBuf> = "", "", words("a path");
+        /// Whether other machines may read without TLS when there is no certificate, such as a proxy that terminates it.
+        allow_plain: bool = "false", "", words("true or false");
         /// Names under which the admin port is reached, as requests give them in `Host`.
         /// Addresses and `localhost` always pass; another name is answered with 421, so
         /// that no web page can point a name of its own at this port.
@@ -262,7 +264,7 @@ settings! {{
         fcm_key_file: Option<PathBuf> = "", "", words("a path");
         /// The FCM server.
         fcm_url: String = "https://fcm.googleapis.com", "", words("a URL");
-        /// The apps to which the APNs and FCM credentials belong. Without it they serve every app. The devices of
+        /// The apps to which the APNs and FCM credentials belong, or `*` for all. Without it they serve the app `default`. The devices of
         /// other apps are reported in the `push.needed` webhook.
         native_apps: Vec<String> = "", "", words("names, separated by commas");
         /// The credentials of single apps, which replace those above. An entry has `app`, optionally `name`, and
@@ -296,11 +298,11 @@ settings! {{
         subject_bytes: usize = "1024", "bytes", range(1, 16_384);
         /// Accepted audiences. A token's `aud`, or a Cognito access token's `client_id`, must name one.
         audience: Vec<String> = "chat", "", words("names, separated by commas");
-        /// Accepted issuers. If none is set, `iss` is not checked.
+        /// Accepted issuers. `jwks_url` needs it. Without it, `iss` is not checked.
         issuer: Vec<String> = "", "", words("names, separated by commas");
         /// Which key or issuer may sign for which app: `shop=kid:key-1` or
         /// `shop=iss:https://id.example`, with `*` for every app. A token that no rule covers is
-        /// BAD_TOKEN. Without rules, every key signs for every app.
+        /// BAD_TOKEN. Without rules, these keys sign only for the app `default`.
         apps: Vec<Signer> = "", "", words("rules like shop=kid:key-1, separated by commas");
         /// Concurrent token verifications. 0 is one less than the number of workers.
         logins_at_once: usize = "0", "", range(0, 1_024);

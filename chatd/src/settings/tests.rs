@@ -274,6 +274,32 @@ fn a_node_that_nobody_could_log_in_to_does_not_start() {
 }
 
 #[test]
+fn a_blank_variable_is_unset_and_a_quoted_one_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("chatd.yaml");
+    fs::write(&file, "admin: {token_file: token}\ncluster: {name: a}").unwrap();
+    let sources = |variables: &[(&str, &str)]| Sources {
+        file: Some(file.clone()),
+        environment: variables
+            .iter()
+            .map(|it| (it.0.into(), it.1.into()))
+            .collect(),
+        flags: flags(DEV),
+    };
+    let blank = sources(&[
+        ("CHATD_ADMIN_TOKEN_FILE", " "),
+        ("CHATD_API_ALLOW_PLAIN", ""),
+        ("CHATD_CLUSTER_NAME", "b"),
+    ]);
+    assert_eq!(load(&blank).unwrap().admin.token_file, Some("token".into()));
+    assert_eq!(blank_overrides(&blank), ["CHATD_ADMIN_TOKEN_FILE"]);
+    for quoted in ["\"/backups\"", "'s3://bucket'"] {
+        let error = load(&sources(&[("CHATD_BACKUP_URL", quoted)])).unwrap_err();
+        assert!(error.to_string().contains("without quotes"), "{error}");
+    }
+}
+
+#[test]
 fn unsafe_combinations_are_refused() {
     let jwks = ("auth.jwks_file", "k");
     for (pairs, word) in [
@@ -289,6 +315,22 @@ fn unsafe_combinations_are_refused() {
         (
             vec![jwks, ("admin.listen", "0.0.0.0:7444")],
             "admin.token_file",
+        ),
+        (
+            vec![
+                jwks,
+                ("admin.listen", "0.0.0.0:7444"),
+                ("admin.token_file", "t"),
+            ],
+            "admin.allow_plain",
+        ),
+        (vec![("auth.jwks_url", "https://x")], "auth.issuer"),
+        (
+            vec![
+                ("auth.jwks_url", "https://x"),
+                ("auth.apps", "a=iss:x,b=kid:k"),
+            ],
+            "auth.issuer",
         ),
         (vec![jwks, ("tls.certificate", "c")], "belong together"),
         (vec![jwks, ("auth.jwks_url", "https://x")], "both set"),

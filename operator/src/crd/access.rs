@@ -219,7 +219,7 @@ pub struct Auth {
     /// The audience that a token's `aud` claim must name.
     #[schemars(length(min = 1))]
     pub audience: String,
-    /// The issuer that a token's `iss` claim must name. When it is unset, the claim is not checked.
+    /// The issuer that a token's `iss` claim must name. `jwks.url` needs it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
 }

@@ -97,7 +97,7 @@ pub struct Push {
     /// Turns on notifications to Android apps through Firebase Cloud Messaging.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fcm: Option<Fcm>,
-    /// The apps to which the APNs and FCM credentials belong. When it is empty, they serve every app.
+    /// The apps to which the APNs and FCM credentials belong, or `*` for all. When it is empty, they serve the app `default`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(inner(length(min = 1)))]
     pub native_apps: Vec<String>,

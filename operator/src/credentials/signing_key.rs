@@ -51,5 +51,9 @@ pub(super) fn key_set(current: Value, published: Option<&str>) -> String {
         .take(MAX_EARLIER_KEYS);
     let mut keys: Vec<Value> = earlier.cloned().collect();
     keys.insert(0, current);
+    // The mark lets these keys sign for every app, which those of a provider may not.
+    for key in keys.iter_mut().filter_map(Value::as_object_mut) {
+        key.insert("chatd_own".into(), true.into());
+    }
     json!({"keys": keys}).to_string()
 }

@@ -89,6 +89,7 @@ async fn a_deleted_signing_key_is_replaced_and_old_tokens_stay_valid() {
     rig.settle().await;
     assert_ne!(keys(&rig)[0], old[0]);
     assert_eq!(keys(&rig)[1], old[0]);
+    assert_eq!(keys(&rig)[0]["chatd_own"], true);
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ EVERYWHERE = (PROTOBUF, JSON, QUIC)
 
 # What a node of the cases is told beyond its defaults: threads for a machine that runs many nodes.
 SETTINGS = {"edge.workers": 2, "shards.threads": 1, "log.pool_files": 1}
+SETTINGS["auth.apps"] = "*=kid:EdDSA,*=kid:ES256,*=kid:RS256"
 SMALL_WAL = {"log.file_bytes": 4 << 20, "log.ballast_bytes": 0}
 
 

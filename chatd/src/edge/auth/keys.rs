@@ -33,6 +33,8 @@ pub(super) struct Key {
     pub(super) kid: Option<String>,
     pub(super) algorithm: Algorithm,
     pub(super) key: DecodingKey,
+    /// The JWK has the member `chatd_own`, with which the operator marks the keys that it has generated.
+    is_own: bool,
 }
 
 impl Keys {
@@ -81,6 +83,11 @@ impl Keys {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.usable.is_empty()
+    }
+
+    /// Whether the cluster's operator has generated all keys.
+    pub(crate) fn are_own(&self) -> bool {
+        !self.is_empty() && self.usable.iter().all(|key| key.is_own)
     }
 
     /// The keys that may have signed a token with this header.
@@ -177,6 +184,7 @@ fn key(jwk: &Value, limits: Limits) -> Result<Key, String> {
         kid,
         algorithm,
         key,
+        is_own: jwk["chatd_own"] == true,
     })
 }
 

@@ -134,12 +134,12 @@ fn each_algorithm_of_the_list_is_accepted() {
     ] {
         let check = authenticator(set(&[&signer]), false);
         let token = signer.sign(&claims(|claims| {
-            claims.insert("app".into(), json!("shop"));
+            claims.insert("app".into(), json!("default"));
             claims.insert("device".into(), json!("18446744073709551615"));
         }));
         let identity = check.check(&token, NOW).unwrap();
-        assert_eq!((&*identity.app, &*identity.name), ("shop", "alice"));
-        assert_eq!(identity.user, UserId::of("shop", "alice"));
+        assert_eq!((&*identity.app, &*identity.name), ("default", "alice"));
+        assert_eq!(identity.user, UserId::of("default", "alice"));
         assert_eq!(identity.device, Some(DeviceId(u64::MAX)));
         assert_eq!(identity.expires_ms, LATER * 1000);
     }
@@ -391,6 +391,35 @@ fn a_key_of_one_app_does_not_sign_for_others() {
     let named = claims(|claims| drop(claims.insert("app".into(), json!("game"))));
     let token = encode(&Header::new(Algorithm::EdDSA), &named, &shop.key).unwrap();
     assert_eq!(code(check.check(&token, NOW)), Code::BadToken);
+}
+
+#[test]
+fn without_rules_only_the_operator_s_keys_in_a_file_sign_for_another_app() {
+    let signer = ed25519("a");
+    let token = signer.sign(&claims(|it| drop(it.insert("app".into(), json!("shop")))));
+    for (is_marked, is_file) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut jwk = json!(signer.jwk);
+        jwk["chatd_own"] = is_marked.into();
+        let keys = Keys::parse(jwk.to_string().as_bytes(), LIMITS).unwrap();
+        let rules = Rules {
+            trusts_marks: is_file,
+            ..rules()
+        };
+        let check = Authenticator::new(rules, keys, 1, Arc::new(Metrics::new()));
+        assert_eq!(check.check(&token, NOW).is_ok(), is_marked && is_file);
+    }
+}
+
+#[test]
+fn nobody_signs_in_under_the_backend_s_name() {
+    let signer = ed25519("a");
+    let check = authenticator(set(&[&signer]), true);
+    let signed = signer.sign(&claims(|it| {
+        drop(it.insert("sub".into(), json!("@server")))
+    }));
+    for token in [&*signed, "dev:@server@default"] {
+        assert_eq!(code(check.check(token, NOW)), Code::BadToken);
+    }
 }
 
 #[test]

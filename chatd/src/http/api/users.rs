@@ -23,6 +23,7 @@ use crate::base::clock;
 use crate::shards::caller::unexpected;
 use crate::telemetry::logging::audit::Detail;
 use crate::workers::app_json::Id;
+use crate::workers::erasure::SERVER_NAME;
 
 const DEFAULT_TOKEN_SECONDS: u32 = 3_600;
 const MAX_TOKEN_SECONDS: u32 = 30 * 86_400;
@@ -162,6 +163,11 @@ pub(super) async fn issue_token(
         device,
     } = input::json(&body)?;
     let name = context.name("user")?;
+    if name == SERVER_NAME {
+        return Err(Error::invalid(format!(
+            "the name {SERVER_NAME} is the backend's own: give the user another one"
+        )));
+    }
     let seconds = ttl_seconds.unwrap_or(DEFAULT_TOKEN_SECONDS);
     if !(1..=MAX_TOKEN_SECONDS).contains(&seconds) {
         return Err(Error::invalid(format!(

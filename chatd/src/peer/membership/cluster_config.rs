@@ -298,6 +298,15 @@ impl ClusterConfig {
         Ok(Some(read))
     }
 
+    /// The feature level in a data directory's file, if there is one. It neither creates nor locks anything.
+    pub(crate) fn stored_level(data: &std::path::Path) -> Result<Option<Level>, String> {
+        match std::fs::read(data.join(FILE)) {
+            Ok(bytes) => Ok(Some(Self::parse(&bytes)?.level())),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
     /// # Errors
     /// What is wrong with the configuration.
     pub(in crate::peer) fn parse(bytes: &[u8]) -> Result<Self, String> {

@@ -174,12 +174,15 @@ impl Native {
         settings: &PushSettings,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
-        let apps = settings
+        let mut apps: Vec<_> = settings
             .native_apps
             .iter()
             .filter(|it| !it.is_empty())
             .cloned()
             .collect();
+        if apps.is_empty() {
+            apps.push(crate::settings::DEFAULT_APP.to_owned());
+        }
         Arc::new(Self {
             providers,
             apps,
@@ -198,7 +201,7 @@ impl Native {
             return None;
         };
         let is_served = !item.app.is_empty()
-            && (self.apps.is_empty() || self.apps.contains(&item.app))
+            && self.apps.iter().any(|it| it == "*" || *it == item.app)
             && self
                 .providers
                 .iter()

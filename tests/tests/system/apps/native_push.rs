@@ -307,7 +307,7 @@ fn a_silent_token_server_gets_only_its_share_of_an_attempt() -> Result<()> {
 fn doctor_shows_refused_tokens_and_devices_that_nothing_notifies() -> Result<()> {
     let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
-    let (options, api) = options(folder.path(), &providers, &["push.native_apps=default"]);
+    let (options, api) = options(folder.path(), &providers, &[]);
     let node = Node::start_with(options)?;
     let other = Api {
         app: "other".into(),

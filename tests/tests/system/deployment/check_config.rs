@@ -97,10 +97,55 @@ fn each_mistake_is_one_plain_line_that_names_the_setting() -> Result<()> {
     let several = [
         "auth.jwks_file=",
         "auth.jwks_url=ftp://localhost",
+        "auth.issuer=us",
         "tls.key=missing",
     ];
     let (_, reasons) = check(folder.path(), &several)?;
     assert_eq!(reasons.lines().count(), 2, "{reasons}");
+    Ok(())
+}
+
+#[test]
+fn an_upgrade_names_the_setting_that_a_changed_default_needs() -> Result<()> {
+    let folder = complete(7443)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    fs::write(folder.path().join("apns.p8"), key.serialize_pem())?;
+    let old = folder.path().join("old");
+    fs::create_dir(&old)?;
+    let fixture = chat_tests::node::workspace().join("tests/fixtures/3b3db29e/node.tar.gz");
+    let mut unpack = Command::new("tar");
+    chat_tests::programs::stdout(unpack.arg("-C").arg(&old).arg("-xzf").arg(fixture))?;
+    let apns = [
+        "push.apns_key_file=apns.p8",
+        "push.apns_key_id=ABC123DEFG",
+        "push.apns_team_id=ABC123DEFG",
+        "push.apns_topic=com.example.chat",
+    ];
+    let check_with = |more: &[&str]| check(folder.path(), &[&apns, more].concat());
+    assert_eq!(check_with(&[])?, (Some(0), String::new()));
+    let (code, reasons) = check_with(&["data=old"])?;
+    assert_eq!((code, reasons.lines().count()), (Some(2), 2), "{reasons}");
+    assert!(reasons.contains("`auth.apps`") && reasons.contains("`push.native_apps`"));
+    let decided = [
+        "data=old",
+        "auth.apps=default=iss:us",
+        "push.native_apps=default",
+    ];
+    assert_eq!(check_with(&decided)?, (Some(0), String::new()));
+
+    // The operator's check pod has no data directory, and names the cluster's level.
+    for (level, code) in [("6", 2), ("7", 0)] {
+        let output = Command::new(binary("chatd")?)
+            .current_dir(&folder)
+            .args([
+                "--check-config",
+                "--config=chatd.yaml",
+                "--require-level",
+                level,
+            ])
+            .output()?;
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
     Ok(())
 }
 

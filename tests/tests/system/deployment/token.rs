@@ -37,6 +37,7 @@ fn tokens_of_the_key_log_in(key: &Path) -> Result<()> {
         ..with_settings(&[
             &format!("auth.jwks_file={}", jwks.display()),
             "auth.issuer=us",
+            "auth.apps=default=iss:us,shop=iss:us",
             "log.volume_bytes=268435456",
             "cluster.shards=2",
         ])

@@ -39,7 +39,7 @@ impl Signer {
     }
 
     pub(crate) fn token(&self, name: &str, seconds: u64) -> String {
-        self.sign(&json!({"sub": name, "aud": "chat", "exp": now_s() + seconds}))
+        self.sign(&json!({"sub": name, "iss": "us", "aud": "chat", "exp": now_s() + seconds}))
     }
 
     fn sign(&self, claims: &serde_json::Value) -> String {
@@ -184,7 +184,7 @@ async fn keys_at_an_address_are_fetched_and_a_redirect_is_not_followed() {
     );
     let url = serve(Arc::clone(&answer), Arc::clone(&asked));
     let url = format!("auth.jwks_url={url}");
-    let node = Node::spawn(options(&[&url])).unwrap();
+    let node = Node::spawn(options(&[&url, "auth.issuer=us"])).unwrap();
     node.wait_listening();
     node.until(|| node.log().contains("redirects are not followed"));
     // It runs, and logins can be tried again later; a node without keys was ready for clients.
@@ -219,7 +219,10 @@ fn an_address_without_tls_is_refused() {
     assert_exit(
         run_at(
             &data,
-            &["--set", "auth.jwks_url=http://keys.example.com/jwks.json"],
+            &[
+                "--set=auth.issuer=us",
+                "--set=auth.jwks_url=http://keys.example.com/jwks.json",
+            ],
         ),
         1,
         &["only https://"],
@@ -232,7 +235,7 @@ async fn an_unknown_key_is_final_only_after_a_fresh_fetch() {
     let answer = Arc::new(Mutex::new(ok(&old.set)));
     let asked = Arc::new(AtomicU32::new(0));
     let url = serve(Arc::clone(&answer), Arc::clone(&asked));
-    let node = start(&[&format!("auth.jwks_url={url}")]);
+    let node = start(&[&format!("auth.jwks_url={url}"), "auth.issuer=us"]);
     node.until(|| node.get("/readyz").unwrap().0 == 200);
     *answer.lock().unwrap() = ok(&new.set);
     let began = std::time::Instant::now();
@@ -353,6 +356,7 @@ fn each_failure_to_fetch_keys_is_reported_with_its_own_cause() {
         let settings = [
             &url_setting,
             &ca_setting,
+            "auth.issuer=us",
             "auth.jwks_bytes=1Ki",
             "auth.jwks_timeout_ms=1s",
         ];
