@@ -13,7 +13,8 @@
 //! | 3 | feature level 3 | the commands and settings of that level may appear; a flush records its time; a group records its departures; message ids rise per conversation, and return to the clock after a jump; the time at which a device was seen can fall |
 //! | 4 | feature level 4 | edits and expiry need a purge round; a deletion reaches copies that outlive the original; nobody acts on a message that they never had; an erased name stays unused until it signs in; blocks apply to marks and encrypted groups; deleted account data, revoked devices and created groups are limited; push tokens have owners; queued events can be leased; members are reconciled after a data loss; flushes and merges write segments of format 2; deletions name their messages; last-seen times are stored; apps and groups have permissions; users can be banned, muted and reported; users and groups are listed; history can be imported; threads, pins and mentions have rows |
 //! | 5 | feature level 5 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
-//! | 6 | feature levels 6 and 7 | while the push queue is long, a busy group notifies its members once in an interval; a member's waiting device may reset an encrypted group; a one-to-one conversation has a derived id; files end with their messages; a reported file frees its id and its quota; a user has at most 25 reactions to a message; a thread's mark reaches the inbox; an edit names all who have hidden its message; a client id may lack a time |
+//! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval; a member's waiting device may reset an encrypted group; a one-to-one conversation has a derived id; files end with their messages; a reported file frees its id and its quota; a user has at most 25 reactions to a message; a thread's mark reaches the inbox; an edit names all who have hidden its message; a client id may lack a time |
+//! | 7 | feature level 7 | see the predicates that name `Self::Seven` |
 
 use super::level::Level;
 
@@ -32,6 +33,8 @@ pub enum Rules {
     Five = 5,
     /// Written from feature level 6 on.
     Six = 6,
+    /// Written from feature level 7 on.
+    Seven = 7,
 }
 
 impl Rules {
@@ -46,7 +49,8 @@ impl Rules {
             3 => Self::Three,
             4 => Self::Four,
             5 => Self::Five,
-            6.. => Self::Six,
+            6 => Self::Six,
+            7.. => Self::Seven,
         }
     }
 
@@ -66,6 +70,7 @@ impl Rules {
             4 => Some(Self::Four),
             5 => Some(Self::Five),
             6 => Some(Self::Six),
+            7 => Some(Self::Seven),
             _ => None,
         }
     }

@@ -367,7 +367,7 @@ fn a_mark_that_arrives_while_its_member_is_away_is_kept() {
         let bobs = marks.iter().find(|mark| mark.user == bob.user().0).unwrap();
         let expected = match rules {
             Rules::One => 0,
-            Rules::Two | Rules::Three | Rules::Four | Rules::Five | Rules::Six => last,
+            _ => last,
         };
         assert_eq!(
             (bobs.delivered_up_to, bobs.seen_up_to),

@@ -65,18 +65,19 @@ fn a_batch_of_every_format_is_read_and_names_its_rules() {
         .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
         .collect();
     let stored = |format: u8| Bytes::from([vec![format], bytes.clone()].concat());
-    assert_eq!(stored(6), batch(), "the newest format is 6");
+    assert_eq!(stored(7), batch(), "the newest format is 7");
+    assert_eq!(decode(&stored(6)).unwrap().rules, Rules::Six);
     assert_eq!(decode(&stored(5)).unwrap().rules, Rules::Five);
     assert_eq!(decode(&stored(4)).unwrap().rules, Rules::Four);
     assert_eq!(decode(&stored(3)).unwrap().rules, Rules::Three);
     let written = decode(&batch()).unwrap();
-    assert_eq!(written.rules, Rules::Six);
+    assert_eq!(written.rules, Rules::Seven);
     assert_eq!(decode(&stored(2)).unwrap().rules, Rules::Two);
     let first = decode(&stored(1)).unwrap();
     assert_eq!(first.rules, Rules::One);
     assert_eq!((first.ts_ms, first.epoch), (written.ts_ms, written.epoch));
     assert_eq!(first.items, written.items);
-    for format in [0, 7, 255] {
+    for format in [0, 8, 255] {
         assert_eq!(decode(&stored(format)), Err(BatchError::Format(format)));
     }
 }
