@@ -27,7 +27,7 @@ test("encrypted edits and reactions apply as the shared cases say", async () => 
   }
 });
 
-test("pictures are cleaned as the shared cases say", async () => {
+test("pictures and videos are cleaned as the shared cases say", async () => {
   const decode = (text: string): Buffer<ArrayBuffer> => Buffer.from(unescape(text), "latin1");
   for (const [name, original, expected] of cases<string, string | null>("libs/picture/tests/pictures.json")) {
     const cleaned = preparePicture(new Blob([decode(original)]));

@@ -406,7 +406,7 @@ async fn member_ids(
     names.iter().map(id).collect()
 }
 
-/// Uploads a file. A picture loses its metadata, such as its location, as in `chatctl media`.
+/// Uploads a file. A picture or a video loses its metadata, such as its location, as in `chatctl media`.
 async fn upload(device: &Device, path: PathBuf, caption: String) -> Result<Plaintext, Failure> {
     let unusable = |why: String| Failure::usage(format!("{}: {why}", path.display()));
     let size = path.metadata().map_err(|it| unusable(it.to_string()))?;
@@ -428,9 +428,13 @@ async fn upload(device: &Device, path: PathBuf, caption: String) -> Result<Plain
             (about.mime_type, about.dimensions) = (picture.mime_type.into(), picture.dimensions);
             picture.bytes
         }
-        None => fs::read(&path)
-            .map_err(|it| unusable(it.to_string()))?
-            .into(),
+        None => {
+            let cleaned = fs::read(&path).and_then(|bytes| {
+                let mut file = std::io::Cursor::new(bytes);
+                chat_picture::clean_movie(&mut file).map(|()| file.into_inner())
+            });
+            cleaned.map_err(|it| unusable(it.to_string()))?.into()
+        }
     };
     Ok(device.upload(&bytes, about).await?)
 }

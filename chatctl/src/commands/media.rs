@@ -16,10 +16,11 @@ use chat_client::{
     media::Upload,
 };
 use chat_e2ee::{Device, Plaintext};
-use chat_picture::{Examined, Picture, examine};
+use chat_picture::{Examined, Picture, clean_movie, examine, is_movie};
 use chat_wire::media::Address;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tempfile::NamedTempFile;
 
 use crate::{
     connect,
@@ -68,7 +69,7 @@ pub(crate) struct LocalFile {
     /// Its MIME type [default: by its extension]
     #[arg(long = "type", value_name = "TYPE")]
     mime_type: Option<String>,
-    /// Upload a picture unchanged: keep its metadata, such as the location, and make no thumbnail.
+    /// Upload a picture or a video unchanged: keep its metadata, such as the location, and make no thumbnail.
     #[arg(long)]
     original: bool,
 }
@@ -200,6 +201,24 @@ pub(super) fn picture(path: &Path) -> Result<Option<Picture>, String> {
     }
 }
 
+/// A temporary copy of a video without its metadata, if the file is one.
+fn movie(path: &Path) -> io::Result<Option<NamedTempFile>> {
+    if !is_movie(&mut File::open(path)?)? {
+        return Ok(None);
+    }
+    let copied = NamedTempFile::new().and_then(|mut copy| {
+        io::copy(&mut File::open(path)?, copy.as_file_mut())?;
+        Ok(copy)
+    });
+    let mut copy = copied.map_err(|error| {
+        io::Error::other(format!(
+            "the video cannot be copied to the folder in TMPDIR to remove its metadata: {error}"
+        ))
+    })?;
+    clean_movie(&mut copy)?;
+    Ok(Some(copy))
+}
+
 async fn upload(
     global: &Global,
     client: &Client,
@@ -211,14 +230,18 @@ async fn upload(
     if !path.metadata().map_err(unreadable)?.is_file() {
         return Err(unreadable(io::Error::other("it is not a regular file")));
     }
-    let file = File::open(path).map_err(unreadable)?;
+    File::open(path).map_err(unreadable)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let picture = match local.original {
-        true => None,
-        false => picture(path).map_err(|reason| {
-            Failure::new(FAILED, format!("{}: {reason}", path.display()))
-                .hint("--original uploads it with its metadata")
-        })?,
+    let uncleaned = |reason: String| {
+        Failure::new(FAILED, format!("{}: {reason}", path.display()))
+            .hint("--original uploads it with its metadata")
+    };
+    let (picture, movie) = match local.original {
+        true => (None, None),
+        false => match picture(path).map_err(uncleaned)? {
+            None => (None, movie(path).map_err(|it| uncleaned(it.to_string()))?),
+            picture => (picture, None),
+        },
     };
     let detected = picture
         .as_ref()
@@ -231,8 +254,10 @@ async fn upload(
                 .await?
         }
         None => {
-            let id = upload_id(&name, mime_type, file).map_err(unreadable)?;
-            Upload::file(path, mime_type)
+            let source = movie.as_ref().map_or(path.as_path(), NamedTempFile::path);
+            let id = File::open(source).and_then(|it| upload_id(&name, mime_type, it));
+            let id = id.map_err(unreadable)?;
+            Upload::file(source, mime_type)
                 .name(&*name)
                 .id(reuse.id(client, id).await?)
         }

@@ -1,86 +1,64 @@
 //! Blanks the metadata of a HEIC or AVIF picture (ISO/IEC 23008-12). Nothing moves, because the file refers to its parts
 //! by their offsets. The rotation and the colours are properties of the picture, and stay.
 
-use std::ops::Range;
+use crate::{
+    boxes::{Reader, blank_others, find},
+    movie,
+};
 
-/// The type of a file that starts with these bytes, if it is such a picture.
+/// The type of a file that starts with these bytes, if it is such a picture or a sequence of them.
 pub(crate) fn mime_type(start: &[u8]) -> Option<&'static str> {
     match start.get(4..12)?.strip_prefix(b"ftyp")? {
-        b"heic" | b"heix" | b"heim" | b"heis" => Some("image/heic"),
-        b"mif1" => Some("image/heif"),
-        b"avif" => Some("image/avif"),
+        b"heic" | b"heix" | b"heim" | b"heis" | b"hevc" | b"hevx" => Some("image/heic"),
+        b"mif1" | b"msf1" => Some("image/heif"),
+        b"avif" | b"avis" => Some("image/avif"),
         _ => None,
-    }
-}
-
-/// Reads big-endian numbers within a part of the file.
-struct Reader<'a>(&'a [u8], Range<usize>);
-
-/// A box: the offset of its type, and its content.
-type Part = (usize, Range<usize>);
-
-impl Reader<'_> {
-    fn number(&mut self, bytes: usize) -> Option<usize> {
-        let field = self.0.get(self.1.clone())?.get(..bytes)?;
-        self.1.start += bytes;
-        let append = |sum: usize, byte: &u8| Some(sum.checked_mul(256)? + usize::from(*byte));
-        field.iter().try_fold(0, append)
-    }
-
-    fn boxes(mut self) -> Option<Vec<Part>> {
-        let mut boxes = Vec::new();
-        while self.1.len() >= 8 {
-            let start = self.1.start;
-            let end = match (self.number(4)?, self.number(4)?) {
-                (0, _) => self.1.end,
-                (1, _) => start.checked_add(self.number(8)?)?,
-                (size, _) => start.checked_add(size)?,
-            };
-            (self.1.start..=self.1.end).contains(&end).then_some(())?;
-            boxes.push((start + 4, self.1.start..end));
-            self.1.start = end;
-        }
-        Some(boxes)
     }
 }
 
 /// Returns nothing if the file is malformed.
 pub(crate) fn strip(file: &[u8]) -> Option<Vec<u8>> {
-    let kind = |at: usize| &file[at..at + 4];
-    let find = |boxes: &[Part], name: &[u8]| {
-        let (_, content) = boxes.iter().find(|(at, _)| kind(*at) == name)?;
-        Some(Reader(file, content.clone()))
-    };
     let mut cleaned = file.to_vec();
-    let top = Reader(file, 0..file.len()).boxes()?;
+    let top = Reader::new(file).boxes()?;
     // Phones append videos with metadata of their own.
-    for (at, content) in &top {
-        if !matches!(kind(*at), b"ftyp" | b"meta" | b"mdat" | b"moov") {
-            cleaned[*at..at + 4].copy_from_slice(b"free");
-            cleaned[content.clone()].fill(0);
+    blank_others(&mut cleaned, &top, "ftyp meta mdat moov");
+    let sequence = find(file, &top, *b"moov");
+    if let Some(header) = &sequence {
+        for range in movie::clean_header(&mut cleaned[header.rest.clone()], file.len() as u64)? {
+            cleaned[usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?].fill(0);
         }
     }
-    let mut meta = find(&top, b"meta")?;
-    meta.number(4)?;
-    let meta = meta.boxes()?;
+    match find(file, &top, *b"meta") {
+        Some(meta) => blank_items(file, meta, &mut cleaned)?,
+        None if sequence.is_some() => {}
+        None => return None,
+    }
+    Some(cleaned)
+}
 
-    let mut items = find(&meta, b"iinf")?;
+fn blank_items(file: &[u8], mut meta: Reader<'_>, cleaned: &mut [u8]) -> Option<()> {
+    meta.take(4)?;
+    let meta = meta.boxes()?;
+    let kept = "hdlr dinf pitm iinf iref iprp ipro iloc idat grpl";
+    blank_others(cleaned, &meta, kept);
+
+    let mut items = find(file, &meta, *b"iinf")?;
     let is_wide = items.number(4)? >> 24 > 0;
-    items.number(if is_wide { 4 } else { 2 })?;
+    items.take(if is_wide { 4 } else { 2 })?;
     let mut removed = std::collections::BTreeSet::new();
-    for (_, content) in items.boxes()? {
-        let mut item = Reader(file, content);
+    for entry in items.boxes()? {
+        let mut item = entry.read(file);
         let is_wide = item.number(4)? >> 24 > 2;
         let id = item.number(if is_wide { 4 } else { 2 })?;
-        let at = item.1.start + 2;
-        item.number(2).and(item.number(4))?;
-        if matches!(kind(at), b"Exif" | b"mime") {
+        item.take(2)?;
+        let at = item.rest.start;
+        if matches!(item.take(4)?, b"Exif" | b"mime" | b"uri ") {
             cleaned[at..at + 4].copy_from_slice(b"free");
             removed.insert(id);
         }
     }
 
-    let mut places = find(&meta, b"iloc")?;
+    let mut places = find(file, &meta, *b"iloc")?;
     let (version, sizes) = (places.number(4)? >> 24, places.number(2)?);
     let [offset_bytes, length_bytes, base_bytes, index_bytes] =
         [12, 8, 4, 0].map(|it| sizes >> it & 15);
@@ -89,17 +67,17 @@ pub(crate) fn strip(file: &[u8]) -> Option<Vec<u8>> {
     for _ in 0..places.number(id_bytes)? {
         let is_removed = removed.contains(&places.number(id_bytes)?);
         let method = places.number(if version > 0 { 2 } else { 0 })? & 15;
-        places.number(2)?;
+        places.take(2)?;
         let base = places.number(base_bytes)?;
         for _ in 0..places.number(2)? {
-            places.number(if version > 0 { index_bytes } else { 0 })?;
+            places.take(if version > 0 { index_bytes } else { 0 })?;
             let (offset, length) = (places.number(offset_bytes)?, places.number(length_bytes)?);
             // Extents that overlap or are empty must not make this slow.
             budget = budget.checked_sub(if is_removed { length.max(1) } else { 1 })?;
             if is_removed {
                 let within = match method {
                     0 if length > 0 => 0..file.len(),
-                    1 if length > 0 => find(&meta, b"idat")?.1,
+                    1 if length > 0 => find(file, &meta, *b"idat")?.rest,
                     _ => return None,
                 };
                 let data = cleaned[within].get_mut(base.checked_add(offset)?..)?;
@@ -107,5 +85,5 @@ pub(crate) fn strip(file: &[u8]) -> Option<Vec<u8>> {
             }
         }
     }
-    Some(cleaned)
+    Some(())
 }

@@ -3,9 +3,10 @@
 use image::metadata::Orientation;
 use img_parts::jpeg::markers::{APP0, APP1, APP2, APP14, EOI, SOS};
 
+use crate::EXIF_PREFIX;
+
 /// The bytes with which a JPEG file starts.
 pub(crate) const SIGNATURE: &[u8] = b"\xff\xd8\xff";
-const EXIF_PREFIX: &[u8] = b"Exif\0\0";
 
 /// Phones append further pictures and videos with metadata of their own, so the file ends with its first picture.
 /// Browsers skip stray bytes between segments and show a file that is cut short after the start of a scan, so both

@@ -1,8 +1,13 @@
-//! Prepares a JPEG, PNG, WebP, HEIC or AVIF picture for sending: removes its metadata without encoding it again, and
-//! makes a thumbnail of the first two formats.
+//! Prepares a JPEG, PNG, WebP, GIF, HEIC or AVIF picture for sending: removes its metadata without encoding it again,
+//! and makes a thumbnail of the first two formats. It also blanks the metadata of an MP4 or MOV file.
 
+mod boxes;
+mod gif;
 mod heif;
 mod jpeg;
+mod movie;
+mod png;
+mod webp;
 
 use std::{
     io::{self, Cursor, Read},
@@ -12,12 +17,9 @@ use std::{
 use bytes::Bytes;
 use chat_wire::frame::Dimensions;
 use image::{DynamicImage, ImageFormat, metadata::Orientation};
-use img_parts::{
-    DynImage, ImageEXIF as _, ImageICC as _,
-    png::PngChunk,
-    riff::RiffContent,
-    webp::{CHUNK_VP8X, CHUNK_XMP, WebP},
-};
+use img_parts::{DynImage, ImageEXIF as _, ImageICC as _, png::PngChunk};
+
+pub use self::movie::{clean_movie, is_movie};
 
 /// The largest picture that is read into memory.
 const MAX_BYTES: u64 = 256 << 20;
@@ -25,8 +27,11 @@ const MAX_BYTES: u64 = 256 << 20;
 const THUMBNAIL_PIXELS: u32 = 480;
 /// The chunks by which a PNG file can describe its colours without a profile.
 const COLOUR_CHUNKS: [[u8; 4]; 4] = [*b"cHRM", *b"cICP", *b"gAMA", *b"sRGB"];
-/// The flag by which a WebP file announces XMP data.
-const XMP_FLAG: u8 = 0x04;
+/// JPEG requires this before EXIF data, and some programs also write it in the other formats.
+const EXIF_PREFIX: &[u8] = b"Exif\0\0";
+
+/// Returns a file without its metadata, or nothing if it is malformed.
+type Strip = fn(&[u8]) -> Option<Vec<u8>>;
 
 /// A picture that is ready to upload.
 #[derive(Debug)]
@@ -58,7 +63,7 @@ pub fn examine<R: Read>(mut file: R) -> io::Result<Examined<R>> {
     let invalid = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
     let mut bytes = Vec::new();
     (&mut file).take(16).read_to_end(&mut bytes)?;
-    if !is_picture(&bytes) {
+    if format_of(&bytes).is_none() {
         return Ok(Examined::Other(Cursor::new(bytes).chain(file)));
     }
     if file.take(MAX_BYTES).read_to_end(&mut bytes)? as u64 == MAX_BYTES {
@@ -72,13 +77,23 @@ pub fn examine<R: Read>(mut file: R) -> io::Result<Examined<R>> {
         .map_err(invalid)
 }
 
-/// Whether a file that starts with these bytes has one of those formats.
-fn is_picture(start: &[u8]) -> bool {
-    let is_webp = start.starts_with(b"RIFF") && start.get(8..12) == Some(b"WEBP");
-    is_webp
-        || heif::mime_type(start).is_some()
-        || start.starts_with(jpeg::SIGNATURE)
-        || start.starts_with(b"\x89PNG\r\n")
+/// The type of a picture that starts with these bytes, and how it is cleaned.
+fn format_of(start: &[u8]) -> Option<(&'static str, Strip)> {
+    if start.starts_with(jpeg::SIGNATURE) {
+        Some(("image/jpeg", jpeg::strip))
+    } else if start.starts_with(png::SIGNATURE) {
+        Some(("image/png", png::strip))
+    } else if start.starts_with(b"RIFF") && start.get(8..12) == Some(b"WEBP") {
+        Some(("image/webp", webp::strip))
+    } else if gif::is_gif(start) {
+        Some(("image/gif", gif::strip))
+    } else {
+        Some((heif::mime_type(start)?, heif::strip))
+    }
+}
+
+fn orientation_in(exif: &[u8]) -> Option<Orientation> {
+    Orientation::from_exif_chunk(exif.strip_prefix(EXIF_PREFIX).unwrap_or(exif))
 }
 
 /// EXIF data with the orientation as its only field, since the picture would otherwise turn.
@@ -86,19 +101,6 @@ fn orientation_only(orientation: Orientation) -> Option<Bytes> {
     let mut exif = b"MM\0\x2a\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0".to_vec();
     exif.extend([orientation.to_exif(), 0, 0, 0, 0, 0, 0]);
     (orientation != Orientation::NoTransforms).then(|| exif.into())
-}
-
-fn strip_webp(mut webp: WebP, exif: Option<Bytes>) -> Bytes {
-    webp.remove_chunks_by_id(CHUNK_XMP);
-    webp.set_exif(exif);
-    if let Some(header) = webp.chunks_mut().first_mut()
-        && header.id() == CHUNK_VP8X
-        && let RiffContent::Data(data) = header.content_mut()
-        && let Some((flags, rest)) = data.split_first()
-    {
-        *data = [&[flags & !XMP_FLAG], rest].concat().into();
-    }
-    webp.encoder().bytes()
 }
 
 /// What a file says about the meaning of its pixel values. A thumbnail must say the same.
@@ -162,41 +164,21 @@ impl Picture {
     /// Fails if the metadata cannot be removed. A picture that cannot be decoded only lacks a thumbnail.
     fn new(original: Bytes) -> Result<Self, &'static str> {
         let malformed = "the picture is malformed, so its metadata cannot be removed";
-        if let Some(mime_type) = heif::mime_type(&original) {
+        let (mime_type, strip) = format_of(&original).ok_or(malformed)?;
+        let bytes = Bytes::from(strip(&original).ok_or(malformed)?);
+        drop(original);
+        let Ok(Some(parsed)) = DynImage::from_bytes(bytes.clone()) else {
             return Ok(Self {
-                bytes: heif::strip(&original).ok_or(malformed)?.into(),
+                bytes,
                 mime_type,
                 dimensions: None,
                 thumbnail: None,
             });
-        }
-        // The parser does not accept every JPEG file that browsers show, so it reads the cleaned one.
-        let file = match original.starts_with(jpeg::SIGNATURE) {
-            true => jpeg::strip(&original).ok_or(malformed)?.into(),
-            false => original,
         };
-        let parsed = DynImage::from_bytes(file.clone())
-            .ok()
-            .flatten()
-            .ok_or(malformed)?;
-        let orientation = parsed
-            .exif()
-            .and_then(|exif| Orientation::from_exif_chunk(&exif));
-        let exif = orientation.and_then(orientation_only);
-        let colours = Colours::of(&parsed);
-        let (mime_type, bytes) = match parsed {
-            DynImage::Jpeg(_) => ("image/jpeg", file),
-            DynImage::Png(mut png) => {
-                png.chunks_mut().retain(|chunk| {
-                    !matches!(&chunk.kind(), b"tEXt" | b"zTXt" | b"iTXt" | b"tIME")
-                });
-                png.set_exif(exif);
-                ("image/png", png.encoder().bytes())
-            }
-            DynImage::WebP(webp) => ("image/webp", strip_webp(webp, exif)),
-        };
-        let decoded = image::load_from_memory(&bytes).ok();
+        let orientation = parsed.exif().and_then(|exif| orientation_in(&exif));
         let orientation = orientation.unwrap_or(Orientation::NoTransforms);
+        let colours = Colours::of(&parsed);
+        let decoded = image::load_from_memory(&bytes).ok();
         // The EXIF orientations from 5 on include a quarter turn.
         let is_turned = orientation.to_exif() >= 5;
         let is_large = |it: &&DynamicImage| it.width().max(it.height()) > THUMBNAIL_PIXELS;
@@ -233,7 +215,7 @@ mod tests {
             let exif = orientation_only(Orientation::Rotate90).unwrap();
             tagged.set_exif(Some([&exif, SECRET].concat().into()));
             let original = [&tagged.encoder().bytes(), SECRET].concat();
-            assert!(is_picture(&original[..16]));
+            assert!(format_of(&original[..16]).is_some());
 
             let picture = Picture::new(original.into()).unwrap();
             assert!(!picture.bytes.windows(SECRET.len()).any(|it| it == SECRET));
@@ -303,15 +285,25 @@ mod tests {
         assert!(matches!(small, DynImage::Png(png) if png.chunks().contains(&linear)));
     }
 
+    fn cleaned(original: &[u8]) -> io::Result<Bytes> {
+        if let Examined::Picture(picture) = examine(original)? {
+            return Ok(picture.bytes);
+        }
+        let mut file = Cursor::new(original.to_vec());
+        clean_movie(&mut file).map(|()| file.into_inner().into())
+    }
+
     /// The TypeScript SDK runs the same cases. Each has a percent-encoded file before and after.
     #[test]
-    fn pictures_are_cleaned_as_the_shared_cases_say() {
+    fn files_are_cleaned_as_the_shared_cases_say() {
         let cases: Vec<(String, String, Option<String>)> =
             serde_json::from_str(include_str!("../tests/pictures.json")).unwrap();
         let decode = |text: String| percent_encoding::percent_decode_str(&text).collect::<Bytes>();
         for (name, original, expected) in cases {
-            let cleaned = Picture::new(decode(original)).ok().map(|it| it.bytes);
-            assert_eq!(cleaned, expected.map(decode), "{name}");
+            let original = decode(original);
+            assert_eq!(cleaned(&original).ok(), expected.map(decode), "{name}");
+            // No place at which the file is cut short causes a panic.
+            (0..original.len()).for_each(|end| drop(cleaned(&original[..end])));
         }
     }
 }

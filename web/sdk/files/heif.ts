@@ -3,55 +3,22 @@
  * by their offsets. The rotation and the colours are properties of the picture, and stay.
  */
 
-type Bytes = Uint8Array<ArrayBuffer>;
-
-const FREE = [0x66, 0x72, 0x65, 0x65];
-
-/** Reads big-endian numbers within a part of the file. */
-class Reader {
-  constructor(public rest: Bytes) {}
-
-  take(length: number): Bytes {
-    if (!(length >= 0 && length <= this.rest.length)) throw new RangeError();
-    const taken = this.rest.subarray(0, length);
-    this.rest = this.rest.subarray(length);
-    return taken;
-  }
-
-  number(length: number): number {
-    return this.take(length).reduce((sum, byte) => sum * 256 + byte, 0);
-  }
-
-  boxes(): [kind: Bytes, content: Bytes][] {
-    const boxes: [Bytes, Bytes][] = [];
-    while (this.rest.length >= 8) {
-      const [size, kind] = [this.number(4), this.take(4)];
-      boxes.push([kind, this.take(size === 0 ? this.rest.length : size === 1 ? this.number(8) - 16 : size - 8)]);
-    }
-    return boxes;
-  }
-}
-
-function isOneOf(kind: Bytes, ...names: string[]): boolean {
-  return names.includes(String.fromCharCode(...kind));
-}
-
-function find(boxes: [Bytes, Bytes][], name: string): Reader {
-  const found = boxes.find(([kind]) => isOneOf(kind, name));
-  if (!found) throw new RangeError();
-  return new Reader(found[1]);
-}
+import { blankOthers, find, FREE, has, isOneOf, Reader, type Box, type Bytes } from "./boxes.js";
+import { cleanHeader } from "./movie.js";
 
 /** It throws if the file is malformed. */
 export function stripHeif(file: Bytes): Bytes[] {
   const top = new Reader(file).boxes();
   // Phones append videos with metadata of their own.
-  for (const [kind, content] of top.filter(([it]) => !isOneOf(it, "ftyp", "meta", "mdat", "moov"))) {
-    kind.set(FREE);
-    content.fill(0);
-  }
-  const meta = new Reader(find(top, "meta").rest.subarray(4)).boxes();
+  blankOthers(top, "ftyp,meta,mdat,moov");
+  const isSequence = has(top, "moov");
+  if (isSequence) for (const [start, end] of cleanHeader(find(top, "moov").rest, file.length)) file.fill(0, start, end);
+  if (has(top, "meta") || !isSequence) blankItems(file, new Reader(find(top, "meta").rest.subarray(4)).boxes());
+  return [file];
+}
 
+function blankItems(file: Bytes, meta: Box[]): void {
+  blankOthers(meta, "hdlr,dinf,pitm,iinf,iref,iprp,ipro,iloc,idat,grpl");
   const items = find(meta, "iinf");
   items.take(items.number(4) >>> 24 > 0 ? 4 : 2);
   const removed = new Set<number>();
@@ -59,7 +26,7 @@ export function stripHeif(file: Bytes): Bytes[] {
     const item = new Reader(content);
     const id = item.number(item.number(4) >>> 24 > 2 ? 4 : 2);
     const kind = item.take(6).subarray(2);
-    if (!isOneOf(kind, "Exif", "mime")) continue;
+    if (!isOneOf(kind, "Exif,mime,uri ")) continue;
     kind.set(FREE);
     removed.add(id);
   }
@@ -85,5 +52,4 @@ export function stripHeif(file: Bytes): Bytes[] {
       data.take(length).fill(0);
     }
   }
-  return [file];
 }

@@ -1,8 +1,10 @@
-/** Prepares a picture for sending: removes its metadata without encoding it again, and makes a thumbnail. */
+/** Prepares a picture or a video for sending: removes its metadata without encoding it again, and makes a picture's thumbnail. */
 
 import { ErrorCode, refuse } from "../errors.js";
 import type { MediaContent } from "../types.js";
+import { isOneOf, type Bytes } from "./boxes.js";
 import { stripHeif } from "./heif.js";
+import { cleanMovie } from "./movie.js";
 
 /** The longer side of a thumbnail. A picture that is no larger gets none. */
 const THUMBNAIL_PIXELS = 480;
@@ -14,8 +16,10 @@ const EXIF_PREFIX = "Exif\0\0";
 /** The flags by which a WebP file announces its metadata. */
 const EXIF_FLAG = 0x08;
 const XMP_FLAG = 0x04;
-
-type Bytes = Uint8Array<ArrayBuffer>;
+/** The chunks with the pixels, their colours and density, and the frames of an animation. `CgBI` marks Apple's variant. */
+const PNG_CHUNKS = "IHDR,PLTE,IDAT,IEND,tRNS,cHRM,gAMA,iCCP,sBIT,sRGB,cICP,mDCV,cLLI,pHYs,acTL,fcTL,fdAT,CgBI";
+/** The starts of a frame, and of the extensions with its timing, the number of loops, and the colour profile. */
+const GIF_BLOCKS = /^(,|!\xf9|!\xff\v(NETSCAPE2\.0|ANIMEXTS1\.0|ICCRGBG1012))/;
 
 export interface Picture {
   readonly blob: Blob;
@@ -23,20 +27,22 @@ export interface Picture {
   readonly thumbnail?: Blob;
 }
 
-/** A file of another format is returned unchanged. Only browsers can make a thumbnail. */
+/** It also blanks the metadata of an MP4 or MOV file, and returns another format unchanged. Only browsers can make a thumbnail. */
 export async function preparePicture(file: Blob): Promise<Picture> {
   if (!(file instanceof Blob)) refuse(ErrorCode.INVALID_ARGUMENT, "the file must be a Blob or a File");
   const start = text(new Uint8Array(await file.slice(0, 12).arrayBuffer()), 0, 12);
   const format = FORMATS.find(({ matches }) => matches(start));
-  if (!format) return { blob: file };
   let blob: Blob;
   try {
+    if (!format) return { blob: await cleanMovie(file) };
     if (file.size > MAX_BYTES) throw new RangeError();
     blob = new Blob(format.strip(new Uint8Array(await file.arrayBuffer())), { type: format.type });
   } catch {
-    refuse(ErrorCode.INVALID_ARGUMENT, "the picture is malformed or too large, so its metadata cannot be removed");
+    const kind = format ? "picture" : "video";
+    refuse(ErrorCode.INVALID_ARGUMENT, `the ${kind} is malformed or too large, so its metadata cannot be removed`);
   }
-  return { blob, ...(await measure(blob).catch(() => undefined)) };
+  // A thumbnail would show an animation as a still picture.
+  return /^GIF|ftypavis$/.test(start) ? { blob } : { blob, ...(await measure(blob).catch(() => undefined)) };
 }
 
 async function measure(blob: Blob): Promise<Omit<Picture, "blob">> {
@@ -61,9 +67,10 @@ const FORMATS = [
   { type: "image/jpeg", strip: stripJpeg, matches: (start: string) => start.startsWith("\xff\xd8\xff") },
   { type: "image/png", strip: stripPng, matches: (start: string) => start.startsWith("\x89PNG\r\n") },
   { type: "image/webp", strip: stripWebp, matches: (start: string) => /^RIFF.{4}WEBP/s.test(start) },
-  { type: "image/heic", strip: stripHeif, matches: (start: string) => /^.{4}ftyphei[cxms]/s.test(start) },
-  { type: "image/heif", strip: stripHeif, matches: (start: string) => start.endsWith("ftypmif1") },
-  { type: "image/avif", strip: stripHeif, matches: (start: string) => start.endsWith("ftypavif") },
+  { type: "image/gif", strip: stripGif, matches: (start: string) => /^GIF8[79]a/.test(start) },
+  { type: "image/heic", strip: stripHeif, matches: (start: string) => /^.{4}ftyphe(i[cxms]|v[cx])/s.test(start) },
+  { type: "image/heif", strip: stripHeif, matches: (start: string) => /^.{4}ftypm[is]f1/s.test(start) },
+  { type: "image/avif", strip: stripHeif, matches: (start: string) => /^.{4}ftypavi[fs]/s.test(start) },
 ];
 
 function text(bytes: Bytes, at: number, length: number): string {
@@ -141,40 +148,72 @@ function withChecksum(chunk: Bytes): Bytes {
   return chunk;
 }
 
+/** Browsers show a file that is cut short after the start of its pixels, so it is accepted. */
 function stripPng(bytes: Bytes): Bytes[] {
   const view = new DataView(bytes.buffer);
   const kept = [bytes.subarray(0, 8)];
-  for (let at = 8, kind = ""; kind !== "IEND";) {
+  let hasPixels = false;
+  for (let at = 8, kind = ""; kind !== "IEND" && at + 8 <= bytes.length;) {
     const end = at + 12 + view.getUint32(at);
     kind = text(bytes, at + 4, 4);
-    if (!["eXIf", "tEXt", "zTXt", "iTXt", "tIME"].includes(kind)) kept.push(bytes.subarray(at, end));
+    if (isOneOf(bytes.subarray(at + 4, at + 8), PNG_CHUNKS)) kept.push(bytes.subarray(at, end));
     const exif = kind === "eXIf" && orientationOnly(bytes.subarray(at + 8, end - 4));
     if (exif) kept.push(withChecksum(toBytes(`\0\0\0\x1aeXIf${exif}\0\0\0\0`)));
+    hasPixels ||= kind === "IDAT";
     at = end;
   }
+  if (!hasPixels) throw new RangeError();
   return kept;
 }
 
+/** Browsers show a file that is cut short after the start of its pixels, so it is accepted. */
 function stripWebp(bytes: Bytes): Bytes[] {
   const view = new DataView(bytes.buffer);
-  const kept = [bytes.subarray(0, 12)];
-  let removedFlags = EXIF_FLAG | XMP_FLAG;
-  for (let at = 12; at < view.getUint32(4, true) + 8;) {
-    const size = view.getUint32(at + 4, true);
-    const [kind, end] = [text(bytes, at, 4), at + 8 + size + (size % 2)];
-    if (kind !== "EXIF" && kind !== "XMP ") kept.push(bytes.subarray(at, end));
-    const exif = kind === "EXIF" && orientationOnly(bytes.subarray(at + 8, end));
-    if (exif) {
-      kept.push(toBytes(`EXIF\x1a\0\0\0${exif}`));
-      removedFlags = XMP_FLAG;
+  const kept: Bytes[] = [];
+  let [removedFlags, hasPixels] = [EXIF_FLAG | XMP_FLAG, false];
+  /** Cleans the chunks within the file or a frame, which follow a header. Returns the size of what stays. */
+  const filter = (start: number, headerBytes: number, limit: number): number => {
+    kept.push(bytes.subarray(start, start + 8 + headerBytes));
+    let keptBytes = headerBytes;
+    for (let at = start + 8 + headerBytes; at + 8 <= limit;) {
+      const size = view.getUint32(at + 4, true);
+      const [kind, padded] = [text(bytes, at, 4), 8 + size + (size % 2)];
+      const chunk = bytes.subarray(at, Math.min(at + padded, limit));
+      const exif = kind === "EXIF" && start === 0 && orientationOnly(chunk.subarray(8));
+      if (isOneOf(chunk.subarray(0, 4), "VP8 ,VP8L,VP8X,ALPH,ANIM,ICCP")) {
+        kept.push(chunk);
+        keptBytes += padded;
+      } else if (kind === "ANMF" && start === 0 && chunk.length >= 24) keptBytes += filter(at, 16, at + chunk.length);
+      else if (exif) {
+        kept.push(toBytes(`EXIF\x1a\0\0\0${exif}`));
+        [keptBytes, removedFlags] = [keptBytes + 34, XMP_FLAG];
+      }
+      hasPixels ||= isOneOf(chunk.subarray(0, 4), "VP8 ,VP8L,ANMF");
+      at += padded;
     }
-    at = end;
-  }
+    view.setUint32(start + 4, keptBytes, true);
+    return 8 + keptBytes;
+  };
+  filter(0, 4, Math.min(view.getUint32(4, true) + 8, bytes.length));
+  if (!hasPixels) throw new RangeError();
   if (text(bytes, 12, 4) === "VP8X") view.setUint8(20, view.getUint8(20) & ~removedFlags);
-  view.setUint32(
-    4,
-    kept.reduce((sum, it) => sum + it.length, -8),
-    true,
-  );
   return kept;
+}
+
+/** Browsers show a file that is cut short after the start of a frame, and end it at an unknown block. */
+function stripGif(bytes: Bytes): Bytes[] {
+  const palette = (flags = 0): number => (flags & 0x80 ? 6 << (flags & 7) : 0);
+  let [at, hasFrame] = [13 + palette(bytes[10]), false];
+  const kept = [bytes.subarray(0, at)];
+  while (bytes[at] === 0x21 || bytes[at] === 0x2c) {
+    const start = at;
+    hasFrame ||= bytes[at] === 0x2c;
+    // The header of a block is followed by pieces of data, each with its length, up to an empty one.
+    at += bytes[at] === 0x21 ? 2 : 11 + palette(bytes[at + 9]);
+    while (bytes[at]) at += 1 + (bytes[at] ?? 0);
+    at++;
+    if (GIF_BLOCKS.test(text(bytes, start, 14))) kept.push(bytes.subarray(start, at));
+  }
+  if (!hasFrame) throw new RangeError();
+  return at < bytes.length ? [...kept, toBytes(";")] : kept;
 }

@@ -12,7 +12,7 @@ export type OutgoingFile = Blob | { readonly file: Blob; readonly durationMs?: n
 export type FileOptions = DraftOptions & { readonly caption?: string };
 
 /**
- * Queues a message with up to 10 files, and resolves like `send`. A picture loses its metadata, and the files are
+ * Queues a message with up to 10 files, and resolves like `send`. A picture or a video loses its metadata, and the files are
  * encrypted if the group is. The upload waits through any outage.
  */
 export async function sendFiles(

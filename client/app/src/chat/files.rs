@@ -50,13 +50,13 @@ impl Drop for Copies {
     }
 }
 
-fn examine<R: Read>(source: R, name: &str) -> Result<Examined<R>> {
-    chat_picture::examine(source).map_err(|error| match error.kind() {
+fn uncleaned(name: &str, error: io::Error) -> ChatError {
+    match error.kind() {
         io::ErrorKind::InvalidData => ChatError::invalid(format!(
             "{name}: {error}; the option `is_original` sends a file as it is"
         )),
         _ => error.into(),
-    })
+    }
 }
 
 fn or(given: String, default: &str) -> String {
@@ -83,29 +83,37 @@ impl Copies {
         };
         let source: Box<dyn Read> = match is_original {
             true => source,
-            false => match examine(source, &media.name)? {
-                Examined::Other(source) => Box::new(source),
-                Examined::Picture(picture) => {
-                    (media.mime_type, media.dimensions) = (
-                        picture.mime_type.to_owned(),
-                        picture.dimensions.or(media.dimensions),
-                    );
-                    if let Some((_, bytes)) = picture.thumbnail {
-                        self.directory
-                            .write_upload(thumbnail_id(id), false, |it| it.write_all(&bytes))?;
-                        self.thumbnails.push(id);
+            false => {
+                match chat_picture::examine(source).map_err(|it| uncleaned(&media.name, it))? {
+                    Examined::Other(source) => Box::new(source),
+                    Examined::Picture(picture) => {
+                        (media.mime_type, media.dimensions) = (
+                            picture.mime_type.to_owned(),
+                            picture.dimensions.or(media.dimensions),
+                        );
+                        if let Some((_, bytes)) = picture.thumbnail {
+                            self.directory
+                                .write_upload(thumbnail_id(id), false, |it| it.write_all(&bytes))?;
+                            self.thumbnails.push(id);
+                        }
+                        Box::new(io::Cursor::new(picture.bytes))
                     }
-                    Box::new(io::Cursor::new(picture.bytes))
                 }
-            },
+            }
         };
         let mut source = source.take(most_bytes.saturating_add(1));
-        media.size_bytes = self
-            .directory
-            .write_upload(id, false, |it| io::copy(&mut source, it))?;
-        if media.size_bytes > most_bytes {
+        let (size_bytes, cleaned) = self.directory.write_upload(id, false, |copy| {
+            let size_bytes = io::copy(&mut source, copy)?;
+            let cleaned = (!is_original).then(|| chat_picture::clean_movie(copy));
+            Ok((size_bytes, cleaned))
+        })?;
+        if size_bytes > most_bytes {
             return Err(ChatError::invalid("an encrypted file has at most 100 MiB"));
         }
+        cleaned
+            .transpose()
+            .map_err(|it| uncleaned(&media.name, it))?;
+        media.size_bytes = size_bytes;
         media.mime_type = or(media.mime_type, "application/octet-stream");
         self.files.push(media);
         Ok(())
@@ -197,8 +205,8 @@ impl Chat {
 #[cfg_attr(feature = "ffi", uniffi::export)]
 impl Chat {
     /// Copies a file into the outbox, and returns the key of its entry. The upload continues after a restart, and
-    /// later messages of the conversation wait for it. A JPEG, PNG or WebP picture loses its metadata, such as its
-    /// location, and a large one gets a thumbnail.
+    /// later messages of the conversation wait for it. A picture or a video loses its metadata, such as its
+    /// location, and a large JPEG or PNG picture gets a thumbnail.
     pub async fn send_file(
         &self,
         conversation: u64,

@@ -86,7 +86,9 @@ impl Directory {
         write: impl FnOnce(&mut File) -> io::Result<T>,
     ) -> Result<T> {
         let path = self.upload(id, is_encrypted);
-        let written = File::create(&path).and_then(|mut file| {
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(true);
+        let written = options.open(&path).and_then(|mut file| {
             let result = write(&mut file)?;
             file.sync_all()?;
             File::open(self.uploads())?.sync_all().map(|()| result)
