@@ -111,7 +111,7 @@ impl<'a> Renderer<'a> {
         let (media, name, thumbnail) = (&file.media, file.cache_name(), file.thumbnail());
         let frame::Dimensions { width, height } = media.dimensions.unwrap_or_default();
         Ok(FileInfo {
-            name: media.name.clone(),
+            name: file_name(&media.name),
             mime_type: media.mime_type.clone(),
             size_bytes: media.size_bytes,
             url: media.url.clone(),
@@ -384,4 +384,13 @@ fn notice(db: &Db<'_>, stored: &Stored, change: &frame::GroupChange) -> Result<G
         added_devices: stored.entry.added.iter().map(|it| it.user).collect(),
         removed_devices: stored.entry.removed.iter().map(|it| it.user).collect(),
     })
+}
+
+/// The sender chooses the name, and an app may save the file under it.
+fn file_name(given: &str) -> String {
+    let name = given.rsplit(['/', '\\']).next().unwrap_or_default();
+    match name {
+        "." | ".." => String::new(),
+        _ => name.replace(char::is_control, " "),
+    }
 }

@@ -350,3 +350,23 @@ async fn an_avatar_is_reduced_and_is_shown_offline() -> Result<()> {
     ));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_video_loses_its_location_and_its_name_is_no_path() -> Result<()> {
+    let world = World::start()?;
+    let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);
+    let header = [b"\0\0\0\x37moov\0\0\0\x14mvhd", &[0; 12][..]].concat();
+    let video = [&header[..], b"\0\0\0\x1budta", LOCATION].concat();
+    let mut info = FileInfo::default();
+    info.name = "../..\\clip.mov".into();
+    let stream = OutgoingStream::new(Cursor::new(video), info);
+    let (id, options) = (ana.direct("ben").await?, SendOptions::default());
+    ana.send_streams(id, vec![stream], "clip", options).await?;
+    let mut view = View::of(&ben, ana.me());
+    let received = view.find(|it| it.text == "clip").await?;
+    assert_eq!(file_of(&received).name, "clip.mov");
+    assert!(!has_location(
+        &ben.cached_file(ana.me(), received.id, 0).await?
+    ));
+    Ok(())
+}
