@@ -41,6 +41,8 @@ struct Progress {
     stored_bytes: u64,
     /// Whether the last round has sent its parts, so that the server must have `stored_bytes`.
     has_succeeded: bool,
+    /// It ends when a proxy in front of the nodes has refused a part as too large.
+    may_use_node: bool,
 }
 
 /// Whether a part that has only begun should be sent to a node instead.
@@ -73,6 +75,7 @@ impl Client {
             },
             stored_bytes: 0,
             has_succeeded: false,
+            may_use_node: upload.expects_slow_link,
         };
         let (http, mut retries) = (&self.handle.http, Retries::new(upload.patience));
         let turns = match progress.create.size_bytes {
@@ -96,10 +99,13 @@ impl Client {
             match result {
                 Ok(Some(file)) => break file,
                 Ok(None) => {}
+                Err(MediaError::Status { status: 413, .. }) if progress.may_use_node => {
+                    (progress.may_use_node, progress.create.resumable) = (false, false);
+                }
                 Err(error) => {
                     // A node that has too many transfers leaves this one to the bucket.
                     let is_overloaded = matches!(error, MediaError::Status { status: 503, .. });
-                    progress.create.resumable = upload.expects_slow_link && !is_overloaded;
+                    progress.create.resumable = progress.may_use_node && !is_overloaded;
                     http.next_endpoint();
                     retries.pause(error, progress.stored_bytes).await?;
                 }
@@ -125,6 +131,7 @@ impl Client {
             create,
             stored_bytes,
             has_succeeded,
+            may_use_node,
         } = progress;
         let total_bytes = create.size_bytes;
         let mut state = self.upload_state(Body::MediaCreate(create.clone())).await?;
@@ -145,8 +152,9 @@ impl Client {
         let (began, sent_bytes) = (Instant::now(), &AtomicU64::new(*stored_bytes));
         let earlier_bytes = *stored_bytes;
         // After an error, `resumable` is off only if the nodes are overloaded.
-        let may_use_node = create.resumable || (upload.expects_slow_link && *has_succeeded);
-        let can_resume = may_use_node && self.require(Capability::Resumable).is_ok();
+        let can_resume = *may_use_node
+            && (create.resumable || *has_succeeded)
+            && self.require(Capability::Resumable).is_ok();
         let sends = stream::iter(state.parts).map(|part| async move {
             let (is_at_bucket, mut part_bytes) = (!part.url.starts_with('/'), 0);
             let on_sent = |bytes, elapsed| {
@@ -182,7 +190,7 @@ impl Client {
         if *stored_bytes < total_bytes {
             let rate = u128::from(*stored_bytes - earlier_bytes) * 1000
                 / began.elapsed().as_millis().max(1);
-            create.resumable = upload.expects_slow_link && rate < FAST_BYTES_PER_SECOND;
+            create.resumable = *may_use_node && rate < FAST_BYTES_PER_SECOND;
             return Ok(None);
         }
         let finish = Body::MediaFinish(frame::MediaFinish { id: create.id });

@@ -38,6 +38,7 @@ async fn files_are_uploaded_resumed_limited_and_cached_in_a_bucket() -> Result<(
     };
     let mut store = Store::Bucket(server);
     all_cases(&store).await?;
+    resuming::a_part_that_a_proxy_refuses_goes_to_the_bucket(&store).await?;
 
     // While the bucket is down, uploads fail with their cause, cost no quota, and messages flow.
     let node = store.node("down", &[])?;

@@ -1,11 +1,17 @@
 //! An upload continues within a part, at any node and with any store.
 
-use std::{io::Write as _, net::TcpStream};
+use std::{fs, io::Write as _, net::TcpStream, process::Command};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chat_client::{Client, client::internal, media::Upload};
+use chat_client::{Client, Config, Token, client::internal, media::Upload};
 use chat_proto::frame::{Body, MediaCreate, MediaPart};
-use chat_tests::{node::Node, wait::eventually};
+use chat_tests::{
+    node::Node,
+    port::own_port,
+    programs::{self, Running},
+    scratch,
+    wait::eventually,
+};
 
 use super::fixture::{PART_BYTES, Store, connect, create, pattern};
 
@@ -83,5 +89,38 @@ pub(super) async fn an_interrupted_part_is_continued(store: &Store) -> Result<()
         matches!(&paths[..], [only] if only.starts_with("files/")),
         "{paths:?}"
     );
+    Ok(())
+}
+
+/// nginx refuses a body above 1 MiB by default.
+pub(super) async fn a_part_that_a_proxy_refuses_goes_to_the_bucket(store: &Store) -> Result<()> {
+    let Some(program) = programs::find_proxy("resuming", "nginx")? else {
+        return Ok(());
+    };
+    let (node, folder, port) = (store.node("proxied", &[])?, scratch::folder()?, own_port()?);
+    let server = format!(
+        "access_log access.log;\nserver {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://{}; \
+         proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; }} }}\n",
+        node.address()
+    );
+    fs::write(
+        folder.path().join("nginx.conf"),
+        programs::nginx_main(&server),
+    )?;
+    let mut command = Command::new(program);
+    command.arg("-p").arg(folder.path());
+    let _nginx = Running(command.args(["-c", "nginx.conf"]).spawn()?);
+    eventually(async || Ok(TcpStream::connect(("127.0.0.1", port))?)).await?;
+    let endpoint = format!("ws://127.0.0.1:{port}").parse()?;
+    let (ann, _events) = Client::connect(Config::new(endpoint, Token::dev("ann"), 1)).await?;
+
+    // An upload that exists counts as interrupted, so its parts are first offered to the node.
+    let bytes = pattern(2 * PART_BYTES + 9);
+    create(&ann, &node, 1, bytes.len()).await?;
+    let upload = Upload::bytes(bytes.clone(), "video/mp4").id(1);
+    let file = ann.upload(internal::for_slow_links(upload)).await?;
+    ensure!(ann.download(&file).await? == bytes);
+    let log = fs::read_to_string(folder.path().join("access.log"))?;
+    ensure!(log.matches("\" 413 ").count() == 1, "{log}");
     Ok(())
 }
