@@ -6,7 +6,7 @@ use chat_net::trust::VerifyChain;
 use chat_wire::ids::UserId;
 use futures_util::future::BoxFuture;
 
-use crate::transport::proxy::Proxy;
+use crate::transport::proxy::ProxyChoice;
 
 /// How long a token source may take before it is called again.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,7 +24,7 @@ pub struct Options {
     pub(crate) is_read_only: bool,
     /// It verifies a bucket or a CDN whose certificate is not from the CAs of [`crate::Config::trust`].
     pub(crate) verify_other_hosts: Option<VerifyChain>,
-    pub(crate) proxy: Option<Proxy>,
+    pub(crate) proxy: Option<ProxyChoice>,
 }
 
 impl Options {

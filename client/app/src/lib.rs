@@ -52,7 +52,7 @@ pub use error::ChatError;
 pub use finding::MemberSearch;
 pub use group::{EncryptionInfo, GroupInfo, GroupKind, Member, MemberPage, Role};
 pub use logging::{LogLevel, LogSink, set_logger};
-pub use options::{ChainVerifier, ChatOptions, TokenSource};
+pub use options::{ChainVerifier, ChatOptions, ProxySource, TokenSource};
 pub use permissions::{Allowed, AppPermissions, Permissions, PermissionsChange};
 pub use preview::preview;
 pub use recovery::RecoveryStatus;

@@ -35,6 +35,13 @@ pub trait ChainVerifier: Send + Sync {
     fn verify(&self, chain: Vec<Vec<u8>>, host: String) -> Result<(), ChatError>;
 }
 
+/// Finds the HTTP proxy of the platform's current network.
+#[cfg_attr(feature = "ffi", uniffi::export(with_foreign))]
+pub trait ProxySource: Send + Sync {
+    /// Returns the proxy as `host:port`, if there is one. It is called before each connection, and may block.
+    fn proxy(&self) -> Option<String>;
+}
+
 /// The options of a client.
 #[derive(Clone)]
 #[cfg_attr(feature = "ffi", derive(uniffi::Record))]
@@ -75,6 +82,9 @@ pub struct ChatOptions {
     /// The address that the cluster had before it was restored at this one. A directory refuses any other cluster.
     #[cfg_attr(feature = "ffi", uniffi(default))]
     pub former_address: Option<String>,
+    /// It applies if `proxy` is unset. The client connects directly if the proxy that it finds answers 403 or 407.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub system_proxy: Option<Arc<dyn ProxySource>>,
 }
 
 impl ChatOptions {
@@ -93,6 +103,7 @@ impl ChatOptions {
             cache_bytes: None,
             proxy: None,
             former_address: None,
+            system_proxy: None,
         }
     }
 
@@ -179,9 +190,13 @@ impl ChatOptions {
             Some(verify) => options.verify_chain(verify),
             None => options,
         };
-        if let Some(proxy) = self.proxy.as_deref().filter(|it| !it.trim().is_empty()) {
-            options = internal::with_proxy(options, proxy).map_err(ChatError::invalid)?;
-        }
+        options = match (self.proxy.as_deref(), self.system_proxy.clone()) {
+            (Some(proxy), _) if !proxy.trim().is_empty() => {
+                internal::with_proxy(options, proxy).map_err(ChatError::invalid)?
+            }
+            (None, Some(system)) => internal::with_system_proxy(options, move || system.proxy()),
+            _ => options,
+        };
         Ok((config, options, async move {
             match reports.recv().await {
                 Some(error) => error,

@@ -9,7 +9,10 @@ use chat_wire::{
     ids::{ClientId, UserId},
 };
 
-use crate::media::{MediaError, Upload};
+use crate::{
+    media::{MediaError, Upload},
+    transport::proxy::ProxyChoice,
+};
 
 pub use crate::extras::{decode_plaintext, encode_plaintext, join_content, join_event};
 use crate::{
@@ -55,9 +58,21 @@ pub fn verify_other_hosts(options: Options, verify: VerifyChain) -> Options {
 /// Connects through the HTTP proxy at this address.
 pub fn with_proxy(options: Options, address: &str) -> Result<Options, String> {
     Ok(Options {
-        proxy: Some(address.parse()?),
+        proxy: Some(ProxyChoice::Fixed(address.parse()?)),
         ..options
     })
+}
+
+/// Asks `current` for the system's HTTP proxy before each connection, and connects directly if that proxy refuses.
+#[must_use]
+pub fn with_system_proxy(
+    options: Options,
+    current: impl Fn() -> Option<String> + Send + Sync + 'static,
+) -> Options {
+    Options {
+        proxy: Some(ProxyChoice::System(std::sync::Arc::new(current))),
+        ..options
+    }
 }
 
 /// Makes the server delete a file with the encrypted messages of a conversation, or with 0 keep it.

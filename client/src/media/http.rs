@@ -236,8 +236,12 @@ impl Http {
         let name = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let port = url.port_or_known_default().unwrap_or(0);
         let tcp = || async {
-            let tcp = match &self.options.proxy {
-                Some(proxy) => proxy.tunnel(name, port).await,
+            let tunnel = match &self.options.proxy {
+                Some(proxy) => proxy.tunnel(name, port).await.transpose(),
+                None => None,
+            };
+            let tcp = match tunnel {
+                Some(opened) => opened,
                 None => TcpStream::connect((name, port)).await,
             };
             // The steps of a paced upload must not wait for each other's acknowledgements.

@@ -9,7 +9,7 @@ use futures_util::{
 };
 use tokio::{net::TcpStream, sync::Notify, time::sleep};
 
-use super::{Transport, addresses, network, proxy::Proxy, quic, tls, websocket};
+use super::{Transport, addresses, network, proxy::ProxyChoice, quic, tls, websocket};
 use crate::{Config, ConnectError, Endpoint, Options, error::TransportError};
 
 /// For how long one connection is tried, over all its addresses.
@@ -32,7 +32,7 @@ pub(crate) struct Connector {
     sockets: network::Sockets,
     tls: tls::Tls,
     addresses: addresses::Addresses,
-    proxy: Option<Proxy>,
+    proxy: Option<ProxyChoice>,
 }
 
 impl Connector {
@@ -53,8 +53,11 @@ impl Connector {
         name: &str,
         preference: Preference,
     ) -> Result<Transport, TransportError> {
-        if let Some(proxy) = &self.proxy {
-            return within(CONNECT_TIMEOUT, self.through(proxy, endpoint, name)).await;
+        if let Some(proxy) = &self.proxy
+            && let Some(transport) =
+                within(CONNECT_TIMEOUT, self.through(proxy, endpoint, name)).await?
+        {
+            return Ok(transport);
         }
         // The lookup comes first, so that slow DNS does not use up the time of a transport.
         let addresses = &self.addresses.resolve(endpoint).await?;
@@ -89,14 +92,15 @@ impl Connector {
         }
     }
 
-    /// An HTTP proxy carries only WebSocket, and looks the name up itself.
+    /// An HTTP proxy carries only WebSocket, and looks the name up itself. Returns nothing if the connection is to be direct.
     async fn through(
         &self,
-        proxy: &Proxy,
+        proxy: &ProxyChoice,
         endpoint: &Endpoint,
         name: &str,
-    ) -> Result<Transport, TransportError> {
+    ) -> Result<Option<Transport>, TransportError> {
         let tls = match endpoint {
+            Endpoint::Quic { .. } if matches!(proxy, ProxyChoice::System(_)) => return Ok(None),
             Endpoint::Quic { .. } => {
                 return Err(TransportError::Protocol(
                     "an HTTP proxy cannot carry QUIC: use a wss:// address".into(),
@@ -105,7 +109,9 @@ impl Connector {
             Endpoint::WebSocket { tls: false, .. } => None,
             _ => Some(self.tls.tcp()?),
         };
-        let tcp = proxy.tunnel(endpoint.host(), endpoint.port()).await?;
+        let Some(tcp) = proxy.tunnel(endpoint.host(), endpoint.port()).await? else {
+            return Ok(None);
+        };
         let websocket = websocket::connect(
             tcp,
             (name, endpoint.port()),
@@ -113,7 +119,7 @@ impl Connector {
             tls,
             self.encoding,
         );
-        Ok(Transport::WebSocket(Box::new(websocket.await?)))
+        Ok(Some(Transport::WebSocket(Box::new(websocket.await?))))
     }
 
     async fn any_websocket(
@@ -197,10 +203,10 @@ async fn race(
     }
 }
 
-async fn within(
+async fn within<T>(
     limit: Duration,
-    attempt: impl Future<Output = Result<Transport, TransportError>>,
-) -> Result<Transport, TransportError> {
+    attempt: impl Future<Output = Result<T, TransportError>>,
+) -> Result<T, TransportError> {
     tokio::time::timeout(limit, Box::pin(attempt))
         .await
         .unwrap_or_else(|_| Err(no_answer(limit)))

@@ -1,14 +1,46 @@
 //! Opens a TCP connection through an HTTP proxy, with CONNECT (RFC 9110, section 9.3.6).
 
-use std::{io, str::FromStr};
+use std::{io, str::FromStr, sync::Arc};
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
+    task::spawn_blocking,
 };
 use url::Url;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 10;
+
+/// Which proxy a client uses.
+#[derive(Clone)]
+pub(crate) enum ProxyChoice {
+    /// The application has named it, so no connection bypasses it.
+    Fixed(Proxy),
+    /// The function returns the proxy of the current network, if that has one. It may block.
+    System(Arc<dyn Fn() -> Option<String> + Send + Sync>),
+}
+
+impl ProxyChoice {
+    /// Returns nothing if the connection is to be direct. Many networks have a proxy that admits only port 443 or
+    /// needs a login, and a firewall that lets the client through.
+    pub(crate) async fn tunnel(&self, host: &str, port: u16) -> io::Result<Option<TcpStream>> {
+        let current = match self {
+            Self::Fixed(proxy) => return proxy.tunnel(host, port).await.map(Some),
+            Self::System(current) => Arc::clone(current),
+        };
+        let Some(address) = spawn_blocking(move || current()).await? else {
+            return Ok(None);
+        };
+        let proxy: Proxy = address.parse().map_err(io::Error::other)?;
+        match proxy.tunnel(host, port).await {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                tracing::info!(%error, "the client connects without the system's proxy");
+                Ok(None)
+            }
+            opened => opened.map(Some),
+        }
+    }
+}
 
 /// The host and the port of a proxy.
 #[derive(Clone)]
@@ -39,7 +71,8 @@ impl FromStr for Proxy {
 }
 
 impl Proxy {
-    pub(crate) async fn tunnel(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+    /// The error is `PermissionDenied` if the proxy forbids the target or asks for a login.
+    async fn tunnel(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let target = match host.contains(':') {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),
@@ -60,16 +93,16 @@ impl Proxy {
             }
             let head = String::from_utf8_lossy(&head);
             let status = head.lines().next().unwrap_or_default();
-            match status.split(' ').nth(1) {
-                Some(code) if code.starts_with('2') => Ok(tcp),
-                _ => Err(io::Error::other(format!("it answered {status:?}"))),
-            }
+            let kind = match status.split(' ').nth(1) {
+                Some(code) if code.starts_with('2') => return Ok(tcp),
+                Some("403" | "407") => io::ErrorKind::PermissionDenied,
+                _ => io::ErrorKind::Other,
+            };
+            Err(io::Error::new(kind, format!("it answered {status:?}")))
         };
-        let named = |error| {
-            io::Error::other(format!(
-                "the proxy {} cannot connect to {target}: {error}",
-                self.0
-            ))
+        let named = |error: io::Error| {
+            let text = format!("the proxy {} cannot connect to {target}: {error}", self.0);
+            io::Error::new(error.kind(), text)
         };
         opened.await.map_err(named)
     }

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, ensure};
 use chat_app::{
-    Allowed, ChatError, GroupKind, LogLevel, LogSink, PermissionsChange, Role, SanctionKind,
-    SendOptions, Status, set_logger,
+    Allowed, ChatError, GroupKind, LogLevel, LogSink, PermissionsChange, ProxySource, Role,
+    SanctionKind, SendOptions, Status, set_logger,
 };
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -210,5 +210,53 @@ async fn a_proxy_carries_the_session_and_files_and_the_log_has_the_status() -> R
             && !lines.contains("private"),
         "{lines}"
     );
+    Ok(())
+}
+
+/// The proxy of the current network.
+struct Network(Mutex<Option<String>>);
+
+impl ProxySource for Network {
+    fn proxy(&self) -> Option<String> {
+        self.0.lock().unwrap().clone()
+    }
+}
+
+/// Starts a proxy that answers each request with this status.
+async fn refusing_proxy(status: u16) -> Result<String> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?.to_string();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let mut client = BufReader::new(client);
+            while client.read_line(&mut String::new()).await.unwrap_or(0) > 2 {}
+            let answer = format!("HTTP/1.1 {status} Refused\r\n\r\n");
+            drop(client.write_all(answer.as_bytes()).await);
+        }
+    });
+    Ok(address)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_systems_proxy_is_looked_up_for_each_attempt_and_only_that_one_is_bypassed()
+-> Result<()> {
+    let world = World::start()?;
+    let (ben, note) = (world.open("ben").await?, world.file("note", 1_000)?);
+    for (name, refusal) in [("ana", 403), ("cy", 407)] {
+        let network = Arc::new(Network(Some(refusing_proxy(502).await?).into()));
+        let source = network.clone();
+        let chat = world
+            .open_with(name, |it| it.system_proxy = Some(source))
+            .await?;
+        status(&chat, |it| format!("{it:?}").contains("502 Refused")).await?;
+        let proxy = Some(refusing_proxy(refusal).await?);
+        network.0.lock().unwrap().clone_from(&proxy);
+        send_file(&chat, chat.direct("ben").await?, &note, "direct").await?;
+        last_is(&ben, chat.me(), "direct").await?;
+
+        chat.set_proxy(proxy)?;
+        let text = format!("{refusal} Refused");
+        status(&chat, |it| format!("{it:?}").contains(&text)).await?;
+    }
     Ok(())
 }

@@ -15,12 +15,11 @@ extension Chat {
         let time = BackgroundTime {}
         defer { time.end() }
         #endif
-        let given = options
-        let options = try given.forDevice(appGroup: appGroup, mayCreateSecret: true)
+        let options = try options.forDevice(appGroup: appGroup, mayCreateSecret: true)
         let directory = try DeviceStorage.directory(user: user, app: options.app, appGroup: appGroup, server: server)
         let chat = try await Chat.open(directory: directory.path, user: user, options: options)
         // The chat owns its observer, whose address serves as a unique key.
-        let observer = SystemObserver(chat) { given.proxy ?? given.systemProxy }
+        let observer = SystemObserver(chat)
         objc_setAssociatedObject(chat, Unmanaged.passUnretained(observer).toOpaque(), observer, .OBJC_ASSOCIATION_RETAIN)
         return chat
     }
@@ -45,14 +44,21 @@ extension ChatOptions {
         var options = self
         options.deviceSecret = try deviceSecret ?? DeviceStorage.secret(appGroup: appGroup, mayCreate: mayCreateSecret)
         options.verifier = verifier ?? SystemVerifier()
-        options.proxy = proxy ?? systemProxy
+        options.systemProxy = systemProxy ?? SystemProxy(address: address)
         return options
     }
+}
 
-    /// The current network's HTTP proxy for the server, unless a script chooses it. QUIC cannot use one.
-    fileprivate var systemProxy: String? {
-        guard !address.hasPrefix("quic://"),
-            let url = URL(string: "https://" + (address.components(separatedBy: "://").last ?? address)),
+/// The current network's HTTP proxy for a server, unless a script chooses it.
+private final class SystemProxy: ProxySource {
+    private let address: String
+
+    init(address: String) {
+        self.address = address
+    }
+
+    func proxy() -> String? {
+        guard let url = URL(string: "https://" + (address.components(separatedBy: "://").last ?? address)),
             let settings = CFNetworkCopySystemProxySettings()?.takeRetainedValue(),
             let proxy = (CFNetworkCopyProxiesForURL(url as CFURL, settings).takeRetainedValue() as? [[String: Any]])?.first,
             let type = proxy[kCFProxyTypeKey as String] as? String,

@@ -12,13 +12,10 @@ final class SystemObserver: NSObject {
     private weak var chat: Chat?
     private let monitor = NWPathMonitor()
 
-    init(_ chat: Chat, currentProxy: @escaping @Sendable () -> String?) {
+    init(_ chat: Chat) {
         self.chat = chat
         super.init()
-        monitor.pathUpdateHandler = { [weak chat] _ in
-            try? chat?.setProxy(proxy: currentProxy())
-            chat?.networkChanged()
-        }
+        monitor.pathUpdateHandler = { [weak chat] _ in chat?.networkChanged() }
         monitor.start(queue: .main)
         #if os(iOS)
         for name in [UIApplication.didEnterBackgroundNotification, Notification.Name.NSExtensionHostDidEnterBackground] {

@@ -30,7 +30,7 @@ private const val FLUSH_MS = 5_000u
 private const val AFTER_CLOSING_SECONDS = 10L
 
 /** Forwards the changes until the client is closed or has signed out, and leaves unfinished work to a worker. */
-internal fun Chat.followLifecycle(context: Context, user: String, server: String?, currentProxy: () -> String?) {
+internal fun Chat.followLifecycle(context: Context, user: String, server: String?) {
     val logFailure = CoroutineExceptionHandler { _, error ->
         if (error !is ChatException.Closed) Log.w(LOG_TAG, "A change of the lifecycle was not applied.", error)
     }
@@ -48,12 +48,7 @@ internal fun Chat.followLifecycle(context: Context, user: String, server: String
             if (isVisible) resume() else scope.launch(start = UNDISPATCHED) { leave(policy) }
         }
     }
-    scope.launch {
-        networkChanges(context).conflate().collect {
-            setProxy(currentProxy())
-            networkChanged()
-        }
-    }
+    scope.launch { networkChanges(context).conflate().collect { networkChanged() } }
     scope.launch(start = UNDISPATCHED) {
         statuses().collect()
         if (hasWorker) enqueueWork(context, user, server, ExistingWorkPolicy.REPLACE, AFTER_CLOSING_SECONDS)

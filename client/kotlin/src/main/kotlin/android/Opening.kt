@@ -9,6 +9,7 @@ import dev.chat.Chat
 import dev.chat.ChatException
 import dev.chat.ChatOptions
 import dev.chat.Entry
+import dev.chat.ProxySource
 import dev.chat.platformTrust
 import dev.chat.platformVerifier
 import dev.chat.preview
@@ -35,7 +36,7 @@ suspend fun Chat.Companion.open(context: Context, user: String, options: ChatOpt
     val (directory, deviceOptions) = prepare(context, user, options, server, mayCreateKey = true)
     // This is outside of the withContext in prepare, which would drop an open client when it is cancelled.
     val chat = open(directory, user, deviceOptions)
-    chat.followLifecycle(context.applicationContext, user, server) { options.proxy ?: systemProxy(options.address) }
+    chat.followLifecycle(context.applicationContext, user, server)
     return chat
 }
 
@@ -79,7 +80,7 @@ internal suspend fun prepare(
     directory.path to options.copy(
         deviceSecret = options.deviceSecret ?: deviceSecret(directory.parentFile, mayCreateKey),
         verifier = options.verifier.takeIf { it !== platformVerifier } ?: androidVerifier,
-        proxy = options.proxy ?: systemProxy(options.address),
+        systemProxy = options.systemProxy ?: SystemProxy(options.address),
     )
 }
 
@@ -88,11 +89,14 @@ private val androidVerifier = x509Verifier { chain, host ->
     X509TrustManagerExtensions(platformTrust).checkServerTrusted(chain, AUTH_TYPE, host)
 }
 
-/** The current network's HTTP proxy for a server. QUIC cannot use one, and the client reports a malformed address. */
-private fun systemProxy(address: String): String? {
-    if (address.startsWith("quic://")) return null
-    val proxies = runCatching { ProxySelector.getDefault().select(URI("https://" + address.substringAfter("://"))) }
-    val proxy = proxies.getOrNull()?.firstOrNull()?.takeIf { it.type() == Proxy.Type.HTTP }
-    val socket = proxy?.address() as? InetSocketAddress ?: return null
-    return socket.run { if (':' in hostString) "[$hostString]:$port" else "$hostString:$port" }
+/** The current network's HTTP proxy for a server. The client reports a malformed address. */
+private class SystemProxy(address: String) : ProxySource {
+    private val url = "https://" + address.substringAfter("://")
+
+    override fun proxy(): String? {
+        val proxies = runCatching { ProxySelector.getDefault().select(URI(url)) }
+        val proxy = proxies.getOrNull()?.firstOrNull()?.takeIf { it.type() == Proxy.Type.HTTP }
+        val socket = proxy?.address() as? InetSocketAddress ?: return null
+        return socket.run { if (':' in hostString) "[$hostString]:$port" else "$hostString:$port" }
+    }
 }
