@@ -620,6 +620,11 @@ impl Waiting {
                 } => {
                     if let Some(begins) = begins {
                         self.begin(begins);
+                        self.state.marks_version = begins.marks_version;
+                    }
+                    // A server that was put back from a disk snapshot uses the higher numbers again.
+                    if self.state.acked > head {
+                        self.state.acked = 0;
                     }
                     self.state.inbox_seq = head;
                     Incoming::Gap { oldest, head }

@@ -113,6 +113,21 @@ fn the_numbers_of_an_old_generation_are_not_acknowledged_in_the_new_one() {
 }
 
 #[test]
+fn a_gap_below_the_cursor_drops_the_numbers_that_the_server_has_lost() {
+    let (arrivals, mut events) = arrivals(true);
+    arrivals.push_connected(connected(1), Some(0), 40);
+    arrivals.push_events(vec![event(900)]);
+    arrivals.push_connected(connected(1), None, 7);
+    arrivals.push_gap(1, 3);
+    while events.try_recv().is_some() {}
+    let state = arrivals.state();
+    assert_eq!(
+        (state.inbox_seq, state.acked, state.marks_version),
+        (3, 0, 7)
+    );
+}
+
+#[test]
 fn a_disconnect_is_reported_before_the_next_connection() {
     let (arrivals, mut events) = arrivals(true);
     for _ in 0..2 {

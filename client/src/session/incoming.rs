@@ -160,6 +160,9 @@ impl Session {
             if let Some(welcome) = &self.welcome {
                 self.marks.set_version(welcome.marks_version);
             }
+            // A server that was put back from a disk snapshot has lost events, and uses their numbers again.
+            self.acked = 0;
+            self.marks.start_generation();
             self.cursor = Some(gap.head);
             self.attached(None, out);
         } else {

@@ -579,6 +579,22 @@ fn events_that_only_the_server_says_one_had_are_a_gap() {
     );
 }
 
+#[test]
+fn a_gap_below_the_cursor_drops_the_last_acknowledgement() {
+    let state = State {
+        inbox_seq: 9,
+        acked: 9,
+        ..State::default()
+    };
+    let mut session = Session::new(settings(), Some(state), 5);
+    session.hello(0, "t".into(), 0);
+    let gap = Body::Gap(frame::Gap { oldest: 1, head: 3 });
+    for body in [Body::Welcome(frame::Welcome::default()), gap] {
+        session.receive(0, body.into(), &mut Vec::new());
+    }
+    assert_eq!((session.cursor, session.acked), (Some(3), 0));
+}
+
 /// One's own receipt moved the version over those of others that had not come: they never came.
 #[test]
 fn a_receipt_for_oneself_does_not_close_a_hole_either() {
