@@ -69,6 +69,14 @@ async function lines(client: ChatClient, group: bigint): Promise<string[]> {
   );
 }
 
+test("a sign-out archives the newest messages before it erases them", async () => {
+  const { old, id, key } = await archived("sia", ["early"]);
+  await peer.send(id, "late");
+  await reads(old, id, ["early", "late"]);
+  await old.signOut();
+  assert.equal(await restoreHistory(await device(server, "sia"), key), 2);
+});
+
 test("a key is created once, checked, and forgotten by every device when the archive is deleted", async () => {
   const fresh = await device(server, "ada");
   assert.equal(await recoveryStatus(fresh), "off");

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     error::{ChatError, Result},
     options::ChatOptions,
+    recovery::{self, Archive},
     shared::{Mode, Retries, Shared, Status},
     store::{
         Db,
@@ -30,6 +31,8 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a connected device goes on sending before it leaves.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it then waits for the last update of the recovery archive.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The code BAD_TOKEN has other causes too.
 const REVOKED: &str = "this device was revoked";
@@ -226,6 +229,14 @@ pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
     let left = async {
         let link = shared.online_soon().await?;
         drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
+        if shared
+            .store
+            .read(|db| recovery::is_outdated(db, shared))
+            .unwrap_or(false)
+        {
+            let archived = async { Archive::read(shared, &link).await?.back_up().await };
+            drop(tokio::time::timeout(ARCHIVE_TIMEOUT, Box::pin(archived)).await);
+        }
         link.stop_encrypting();
         // These would be lost with the session.
         drop(revoke_earlier(shared, &link.client).await);

@@ -90,7 +90,7 @@ export class Recovery {
     private readonly group: (id: bigint) => Promise<EncryptedGroup>,
   ) {
     this.#server = { urls: host.urls, request: async (body, kind) => expect(await host.request(body), kind) };
-    this.#timer = setTimeout(() => void this.#backUpRegularly(), FIRST_BACKUP_MS);
+    this.#timer = setTimeout(() => void this.backUpRegularly(), FIRST_BACKUP_MS);
   }
 
   async status(): Promise<RecoveryStatus> {
@@ -128,7 +128,8 @@ export class Recovery {
     }
   }
 
-  async #backUpRegularly(): Promise<void> {
+  /** Backs up now if the device has the key, and schedules the next backup. */
+  async backUpRegularly(): Promise<void> {
     try {
       await this.#mutex.run(() => this.#backUp({ verifyFiles: false }));
     } catch (error) {
@@ -137,7 +138,7 @@ export class Recovery {
       if (!failure.retryable && !this.#isStopped) this.host.report({ ...failure, message });
     }
     clearTimeout(this.#timer);
-    if (!this.#isStopped) this.#timer = setTimeout(() => void this.#backUpRegularly(), BACKUP_INTERVAL_MS);
+    if (!this.#isStopped) this.#timer = setTimeout(() => void this.backUpRegularly(), BACKUP_INTERVAL_MS);
   }
 
   async #create(): Promise<Uint8Array> {
@@ -157,7 +158,7 @@ export class Recovery {
     await this.#upload(record, probe, new Uint8Array());
     await this.#deleteUpload(record, probe.id);
     await this.#set(NAME, await keyId(key));
-    void this.#backUpRegularly();
+    void this.backUpRegularly();
     return key;
   }
 

@@ -182,6 +182,10 @@ class Vault implements Cipher {
     if (group) this.#markOperations(group, seenUpTo);
   }
 
+  leaving(): Promise<void> {
+    return this.#recovery.backUpRegularly();
+  }
+
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#recovery.stop();

@@ -20,7 +20,7 @@ import { Pages } from "./pages.js";
 import { SendQueue } from "./send-queue.js";
 import { SentMessages } from "./sent-messages.js";
 import { disconnected, Session } from "./session.js";
-import { revoke, revokeEarlier, SIGN_OUT_TIMEOUT_MS, withdraw } from "./sign-out.js";
+import { ARCHIVE_TIMEOUT_MS, revoke, revokeEarlier, SIGN_OUT_TIMEOUT_MS, withdraw } from "./sign-out.js";
 import { Subscriptions } from "./subscriptions.js";
 import { Uploads } from "./uploads.js";
 
@@ -241,6 +241,7 @@ export class Engine {
       this.#reconnects.wake();
       await this.#waits.sleep(SIGN_OUT_TIMEOUT_MS);
     }
+    if (this.#session) await Promise.race([this.#cipher?.leaving(), this.#waits.sleep(ARCHIVE_TIMEOUT_MS)]);
     if (this.#session) record.isRevoked = await (this.#hasFixedDevice ? withdraw : revoke)(this.#session, record);
     if (this.#isStopped) return;
     await this.#device.save();

@@ -6,6 +6,8 @@ import type { Session } from "./session.js";
 
 /** How long signing out waits for the server. */
 export const SIGN_OUT_TIMEOUT_MS = 5_000;
+/** How long a sign-out waits for the last update of the recovery archive. */
+export const ARCHIVE_TIMEOUT_MS = 15_000;
 
 /** Revokes the session's device, which also ends its push subscription. Resolves with whether that has succeeded. */
 export async function revoke(session: Session, { device }: DeviceRecord): Promise<boolean> {

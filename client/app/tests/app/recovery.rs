@@ -214,3 +214,18 @@ async fn a_replaced_key_gets_an_archive_whose_unread_chunks_stay() -> Result<()>
     new.back_up_history().await?;
     chunk().await.map(drop)
 }
+
+#[tokio::test]
+async fn a_sign_out_archives_the_newest_messages_before_it_erases_them() -> Result<()> {
+    let world = World::start()?;
+    let (old, ben) = (world.open("ana").await?, world.open("ben").await?);
+    let id = group(&old, &["ben"], GroupKind::Encrypted).await?;
+    let key = old.create_recovery_key().await?;
+    old.back_up_history().await?;
+    post(&ben, id, "late").await?;
+    last_is(&old, id, "late").await?;
+    old.sign_out().await?;
+    let new = world.open("ana.new").await?;
+    assert_eq!(new.restore_history(&key).await?, 1);
+    Ok(())
+}
