@@ -221,11 +221,11 @@ export interface SearchState {
 
 /** Searches messages after a pause in typing. A blank query without a sender or `attachments` searches nothing. */
 export function useSearch(query: string, options: Omit<SearchOptions, "signal"> = {}): SearchState {
-  const [words, { conversation, sender, attachments }] = [query.trim(), options];
+  const [words, { conversation, sender, attachments, local }] = [query.trim(), options];
   const isWanted = Boolean(words || sender || attachments);
   const open = (client: ChatClient): SearchResults | undefined =>
     isWanted ? new SearchResults(client, words, options) : undefined;
-  const results = useClientView(open, words, conversation, sender, attachments);
+  const results = useClientView(open, words, conversation, sender, attachments, local);
   const { messages = [], isSearching = isWanted, error, hasMore = false, step } = results ?? {};
   const { progress = 0, deviceOnly = [] } = step ?? {};
   return { messages, isSearching, progress, deviceOnly, error, hasMore, loadMore: () => results?.loadMore() };

@@ -25,6 +25,8 @@ export interface SearchOptions {
   readonly sender?: Id;
   /** Finds only messages with a file. */
   readonly attachments?: boolean;
+  /** Searches only this device's copy of the encrypted conversations, so that the server does not see the query. */
+  readonly local?: boolean;
   /** Ends the search with `CLOSED`. */
   readonly signal?: AbortSignal;
 }
@@ -49,7 +51,7 @@ interface Log {
 export async function* search(
   client: Connection,
   query: string,
-  { conversation, sender, attachments = false, signal }: SearchOptions = {},
+  { conversation, sender, attachments = false, local = false, signal }: SearchOptions = {},
 ): AsyncGenerator<SearchStep, void> {
   const filter = { query, conversation: toId(conversation ?? 0n), sender: toId(sender ?? 0n), attachments };
   if (parseQuery(query).length === 0 && !filter.sender && !attachments) {
@@ -61,7 +63,7 @@ export async function* search(
   // A caller that aborts need not resume the generator.
   signal?.addEventListener("abort", stop);
   try {
-    for await (const step of mergeLogs(client, me.id, filter, signal))
+    for await (const step of mergeLogs(client, me.id, filter, local, signal))
       yield { ...step, messages: apply(step.messages) };
   } finally {
     signal?.removeEventListener("abort", stop);
@@ -74,6 +76,7 @@ async function* mergeLogs(
   client: Connection,
   me: bigint,
   filter: SearchFilter,
+  isLocal: boolean,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<SearchStep, void> {
   /** The results that a log may still precede, newest first. */
@@ -91,7 +94,7 @@ async function* mergeLogs(
   const local = await unlessAborted(signal, () => searchDevice(client, filter));
   hold(local.events);
   // The server must not learn what the user looks for in an encrypted conversation.
-  const logs = local.groups.includes(filter.conversation) ? [] : [newLog(new Uint8Array())];
+  const logs = isLocal || local.groups.includes(filter.conversation) ? [] : [newLog(new Uint8Array())];
 
   let scanned = 0n;
   do {

@@ -5,11 +5,11 @@ import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { after, afterEach, test } from "node:test";
 import type { Page } from "playwright-core";
-import { encryptionStatus } from "../sdk/e2ee.js";
+import { createEncryptedGroup, encryptionStatus } from "../sdk/e2ee.js";
 import { act, Browsers, button, message, say, shows, withoutChromium } from "./support/browser.js";
 import { device, filesWith, joins, reads } from "./support/encrypted.js";
 import { Server } from "./support/server.js";
-import { eventually } from "./support/waiting.js";
+import { eventually, until } from "./support/waiting.js";
 
 const server = await Server.start();
 const browsers = new Browsers();
@@ -78,5 +78,31 @@ test(
     await bob.getByRole("button", { name: fileName }).click();
     assert.equal(readFileSync(await (await saving).path(), "utf8"), fileText);
     for (const text of [secret, fileText, fileName]) assert.deepEqual(filesWith(server.dataDirectory, text), []);
+  },
+);
+
+test(
+  "a search that may mean an encrypted conversation stays on the device until the user widens it",
+  { skip: withoutChromium },
+  async () => {
+    const page = await (await browsers.device()).newPage();
+    let queries = 0;
+    page.on("websocket", (it) => it.on("framesent", ({ payload }) => (queries += Number(payload.includes("gate")))));
+    await page.goto(`${server.url}/?as=cy`);
+    await page.getByText("Connected", { exact: true }).waitFor({ state: "attached" });
+    const di = await device(server, "di");
+    await di.send("cy", "the gate is open");
+    const { id } = await until("cy has keys", () => createEncryptedGroup(di, "Vault", ["cy"]).catch(() => undefined));
+    await di.send(id, "the gate code");
+    await page.getByRole("link", { name: /the gate code/ }).click();
+    await button(page, "Search messages").click();
+    await page.getByLabel("Search messages").fill("gate");
+    await page.getByText("1 result", { exact: true }).waitFor();
+    await page.getByText("Your words stay on this device.").waitFor();
+    assert.equal(queries, 0);
+    await page.getByLabel("Only on this device").uncheck();
+    await page.getByText("2 results").waitFor();
+    await page.getByText("Your words are sent to the server.").waitFor();
+    assert.ok(queries > 0);
   },
 );

@@ -118,6 +118,7 @@ test("encrypted conversations are searched on the device, and bad queries are re
   assert.deepEqual(await find(di, "duong", { conversation, sender: di.id }), []);
   assert.deepEqual(await find(di, "draft", { conversation }), []);
   assert.deepEqual(await find(di, "duong", { conversation, attachments: true }), []);
+  assert.deepEqual(await find(di, "duong", { local: true }), ["đường three", "Đường one"]);
   assert.equal(tap.mostSearches, 0);
   const sentBefore = tap.sent.length;
   assert.deepEqual(await find(di, "duong"), ["đường three", "duong two", "Đường one"]);

@@ -1,6 +1,6 @@
 /** The search of messages, which takes the place of the conversation list so that its results stay in view. */
 
-import { useLayoutEffect, useMemo, useRef, useState, type ReactElement, type ReactNode } from "react";
+import { useId, useLayoutEffect, useMemo, useRef, useState, type ReactElement, type ReactNode } from "react";
 import { isGroup, type Conversation, type Message, type Person } from "../../index.js";
 import { useSearch } from "../../react.js";
 import { matchRanges, type SearchOptions } from "../../search.js";
@@ -26,11 +26,15 @@ export function SearchPane({ initial = "", onClose }: { initial?: string; onClos
   const { account, client, list } = model;
   const field = useRef<HTMLInputElement>(null);
   const [query, setQuery] = useState(initial);
-  const [filter, setFilter] = useState<SearchOptions>({});
+  const isEncrypted = (id: unknown): boolean => typeof id === "bigint" && Boolean(account.find(id)?.encrypted);
+  // The search starts as the user types, so words that may be meant for an encrypted conversation wait for a choice.
+  const [filter, setFilter] = useState<SearchOptions>({ local: isEncrypted(model.place.conversation) });
   const { messages, progress, error, isSearching, hasMore, loadMore, deviceOnly } = useSearch(query, filter);
   const [isChoosing, setIsChoosing] = useState(false);
   const within = BigInt(filter.conversation ?? 0n);
   const members = useMembers(isGroup(within) ? within : undefined, isChoosing);
+  const isLocal = Boolean(filter.local) || isEncrypted(within);
+  const noteId = useId();
   useLayoutEffect(() => onClose && field.current?.focus(), []);
 
   const choice = (
@@ -43,7 +47,9 @@ export function SearchPane({ initial = "", onClose }: { initial?: string; onClos
       aria-label={label}
       onFocus={() => setIsChoosing(true)}
       value={String(filter[key] ?? "")}
-      onChange={({ currentTarget }) => setFilter({ ...filter, [key]: currentTarget.value || undefined })}
+      onChange={({ currentTarget }) =>
+        setFilter({ ...filter, local: isLocal, [key]: currentTarget.value || undefined })
+      }
     >
       <option value="">{any}</option>
       {options.map(([id, name]) => (
@@ -80,6 +86,7 @@ export function SearchPane({ initial = "", onClose }: { initial?: string; onClos
           name="search"
           ref={field}
           aria-label={t("search.label")}
+          aria-describedby={noteId}
           placeholder={t("search.placeholder")}
           autoComplete="off"
           dir="auto"
@@ -88,6 +95,20 @@ export function SearchPane({ initial = "", onClose }: { initial?: string; onClos
         />
       </label>
       <div className="filters">
+        <p id={noteId} className="wide muted">
+          {t(isLocal ? "search.keptLocal" : "search.sent")}
+        </p>
+        {(isLocal || deviceOnly.length > 0 || list.items.some((it) => it.encrypted)) && (
+          <label className="wide">
+            <input
+              type="checkbox"
+              checked={isLocal}
+              disabled={isEncrypted(within)}
+              onChange={({ currentTarget }) => setFilter({ ...filter, local: currentTarget.checked })}
+            />
+            {t("search.local")}
+          </label>
+        )}
         {choice(
           "conversation",
           t("conversation.label"),
