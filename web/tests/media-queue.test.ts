@@ -1,9 +1,10 @@
 /** Files in the queue of unsent messages. */
 
 import assert from "node:assert/strict";
+import { readdirSync } from "node:fs";
 import { after, test, type TestContext } from "node:test";
 import { WebSocket } from "ws";
-import { createEncryptedGroup, downloadEncrypted } from "../sdk/e2ee.js";
+import { createEncryptedGroup, downloadEncrypted, uploadEncrypted } from "../sdk/e2ee.js";
 import { decode } from "../sdk/frames.js";
 import { deleteFile, download, listFiles, pendingFile, sendFiles, upload } from "../sdk/media.js";
 import {
@@ -77,16 +78,39 @@ test("a cancelled file leaves nothing, and a refused one can be sent again", asy
   assert.equal(content.type === "media" && (await (await download(cy, content)).text()), "yes");
 });
 
-test("a file that the storage could not keep shows as failed after a restart", async (t) => {
+test("a file survives a restart in a directory, and shows as failed if the storage could not keep it", async (t) => {
   const directory = temporaryDirectory();
-  const eve = await server.user("eve", { storage: fileStorage(directory) });
-  const mend = breakUploads(t);
-  const closed = assert.rejects(sendFiles(eve, "fay", [new Blob(["x"])], { caption: "gone" }));
-  await queued(eve);
-  await Promise.all([eve.close(), closed]);
-  mend();
+  for (const [caption, storage] of [
+    ["gone", { ...fileStorage(directory), putFile: undefined }],
+    ["kept", fileStorage(directory)],
+  ] as const) {
+    const eve = await server.user("eve", { storage });
+    const mend = breakUploads(t);
+    const closed = assert.rejects(sendFiles(eve, "fay", [new Blob(["x"], { type: "audio/ogg" })], { caption }));
+    await until("the message is queued", () => eve.pending.find((it) => it.text === caption));
+    await Promise.all([eve.close(), closed]);
+    mend();
+  }
+  const received = collect(await server.user("fay"), "message");
   const again = await server.user("eve", { storage: fileStorage(directory) });
   await eventually(() => again.refused.map((it) => [it.text, it.error?.code]), [["gone", ErrorCode.NOT_FOUND]]);
+  const { content } = await until("it has arrived", () => received[0]);
+  const file = await download(again, content.type === "media" ? content : assert.fail());
+  assert.deepEqual(
+    [await file.text(), (await listFiles(again)).find((it) => it.finished)?.mimeType],
+    ["x", "audio/ogg"],
+  );
+  await eventually(() => readdirSync(directory).filter((it) => it.includes("waiting-file")), []);
+});
+
+test("the key of an encrypted file is not sent to a plain conversation", async () => {
+  const kim = await device(server, "kim");
+  const [media, plain] = [await uploadEncrypted(kim, new Blob(["x"])), await upload(kim, new Blob(["y"]))];
+  const refusal = { code: ErrorCode.INVALID_ARGUMENT, message: /key/ };
+  for (const content of [media, { ...plain, thumbnailUrl: media.url }, { ...plain, moreFiles: [media] }])
+    await assert.rejects(kim.send("lou", content), refusal);
+  await assert.rejects(kim.edit(await kim.send("lou", plain), media), refusal);
+  assert.deepEqual(filesWith(server.dataDirectory, "chatd-key"), []);
 });
 
 test("the files of a conversation keep their order, and a cancelled one leaves the storage", async (t) => {

@@ -14,7 +14,7 @@ import {
 } from "../errors.js";
 import { expect, type Body, type BodyInit } from "../frames.js";
 import { hex, isGroup, uuidV7 } from "../ids.js";
-import { removeQueued } from "../storage/local-files.js";
+import { filesOf, removeQueued } from "../storage/local-files.js";
 import {
   FAILED_UPLOAD_PREFIX,
   queueKey,
@@ -215,6 +215,8 @@ export class SendQueue {
       const cipher = this.cipher && typeof to === "bigint" && isGroup(to) && (await this.cipher.covering(to));
       // A refused ciphertext is encrypted again, and later messages must not overtake it.
       if (cipher) maxWindow = 1;
+      else if (filesOf(item).some((it) => (it.url + it.thumbnailUrl).includes("#chatd-key=")))
+        refuse(ErrorCode.INVALID_ARGUMENT, "the URL has a file's key: send it only to an encrypted group");
       if (item.files === "unknown") {
         const request = cipher ? (body: BodyInit) => cipher.request(body, direct) as Promise<Body> : direct;
         const files = await droppedFiles(request, item, session.user, this.serverNow(), this.#recentEdits);
