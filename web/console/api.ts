@@ -18,7 +18,7 @@ export function hasCode(error: unknown, code: string): boolean {
 }
 
 /** A browser resolves the segments `.` and `..` even if they are encoded, so they would select another route. */
-export function isAddressable(name: string): boolean {
+function isAddressable(name: string): boolean {
   return !["", ".", ".."].includes(name);
 }
 

@@ -1,6 +1,6 @@
 /** Groups the pages of reports by message, and acts on such a group. */
 
-import { hasCode, isAddressable, path, withCursor, type Api } from "./api.js";
+import { hasCode, path, withCursor, type Api } from "./api.js";
 import type { Page, Report } from "./types.js";
 
 /** The messages that the queue shows at once. */
@@ -60,13 +60,14 @@ export function resolve(api: Api, { reports: [first] }: Case): Promise<void> {
 
 export async function deleteMessage(api: Api, { reports }: Case): Promise<void> {
   const [{ author, reporter, conversation, in_group, message }] = reports;
+  // The others see who has deleted the message. A reporter acts only if the author is erased, when nobody sees it.
   // Each user of a direct conversation knows it by the other's id.
-  const sides = [
-    ...reports.map((it) => ({ name: it.reporter.name, conversation })),
-    { name: author.name, conversation: in_group ? conversation : reporter.id },
-  ];
-  const side = sides.find((it) => isAddressable(it.name));
-  if (!side) throw new Error("The message cannot be deleted, because its author and its reporters are erased.");
+  const side = in_group
+    ? { name: "@server", conversation }
+    : author.name
+      ? { name: author.name, conversation: reporter.id }
+      : { name: reporter.name, conversation };
+  if (!side.name) throw new Error("The message cannot be deleted, because its author and its reporter are erased.");
   await api("DELETE", path`users/${side.name}/conversations/${side.conversation}/messages/${message}`).catch(
     (error: unknown) => {
       // A report outlives its message and its group.

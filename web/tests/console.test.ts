@@ -13,7 +13,7 @@ import { card, createKey, findUser, openConsole, reportAll, signIn } from "./sup
 import { reads } from "./support/encrypted.js";
 import { png } from "./support/png.js";
 import { Server, temporaryDirectory } from "./support/server.js";
-import { eventually, numbered, texts, until } from "./support/waiting.js";
+import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
 
 const AUDIT = join(temporaryDirectory(), "audit.log");
 const TOKEN = join(temporaryDirectory(), "admin-token");
@@ -76,6 +76,8 @@ test("a moderator dismisses, deletes, mutes and bans, and the audit log has each
   for (const user of [ann, bob]) for (const it of [fine, rude, spam]) await reported(() => user.report(it));
   await reported(() => ann.report({ conversation: mal.id, id: direct.id }));
 
+  const deletions = collect(mal, "delete");
+
   const page = await openConsole(server, await browsers.device());
   await page.getByLabel("API key").fill("wrong");
   await button(page, "Sign in").click();
@@ -102,6 +104,8 @@ test("a moderator dismisses, deletes, mutes and bans, and the audit log has each
   await page.getByLabel("In this group").check();
   await button(page.locator("dialog"), "Mute").click();
   await page.getByText("mal is muted in the group.").waitFor();
+  // The author does not learn who has reported him.
+  await eventually(() => deletions.map((it) => [ann.id, bob.id].includes(it.user)), [false, false]);
   await assert.rejects(mal.send(id, "more"), { code: ErrorCode.MUTED });
   await card(page, "spam").getByText("This message was deleted.").waitFor();
 
