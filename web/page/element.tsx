@@ -28,6 +28,7 @@ class ChatElement extends HTMLElement {
     "locale",
     "theme",
     "encryption",
+    "picture-hosts",
   ];
   readonly #shadow = this.attachShadow({ mode: "open" });
   readonly #properties: Partial<Pick<ChatOptions & Options, (typeof PROPERTIES)[number]>> = {};
@@ -76,6 +77,7 @@ class ChatElement extends HTMLElement {
         {...{ url, token }}
         storage={user ? browserStorage(`${url} ${user}`) : undefined}
         encryption={isEncrypting ? encryption : undefined}
+        pictureHosts={read("picture-hosts")?.split(/[\s,]+/)}
         deviceName={deviceName()}
         cache
       >

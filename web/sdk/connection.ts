@@ -118,9 +118,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
   }
 
   /** @internal */
-  get settings(): Pick<Settings, "storage" | "cache" | "encryption"> {
-    const { storage, cache, encryption } = this.#settings;
-    return { storage, cache, encryption };
+  get settings(): Pick<Settings, "storage" | "cache" | "encryption" | "pictureHosts"> {
+    const { storage, cache, encryption, pictureHosts } = this.#settings;
+    return { storage, cache, encryption, pictureHosts };
   }
 
   /** @internal The user and the app that a fixed token names. */

@@ -10,6 +10,7 @@ import { upload } from "./media/transfer.js";
 import type { Id, MediaContent } from "./types.js";
 
 export { pendingFile, sendFiles, type OutgoingFile } from "./media/queueing.js";
+export { pictureUrl } from "./media/picture-url.js";
 export type { UploadOptions } from "./files/transfer.js";
 export { preparePicture, type Picture } from "./files/picture.js";
 export { download, mediaUrl, newUploadId, upload } from "./media/transfer.js";
@@ -33,7 +34,7 @@ export interface Quota {
   readonly fileBytes: number;
 }
 
-/** Like `upload`, but a picture loses its metadata and, in a browser, gets a thumbnail. */
+/** Like `upload`, but a picture or a video loses its metadata, and in a browser a picture gets a thumbnail. */
 export async function uploadFile(client: Connection, file: Blob, options: UploadOptions = {}): Promise<MediaContent> {
   const { name = (file as Partial<File>).name, signal } = options;
   const { blob, dimensions, thumbnail } = await preparePicture(file);

@@ -23,6 +23,8 @@ export interface ChatOptions {
   readonly cache?: boolean;
   /** Turns on end-to-end encryption: `encryption` of `chatd-client/e2ee`, or a function that imports and calls it. */
   readonly encryption?: CipherLoader;
+  /** The hosts, such as `cdn.example.com`, from which avatars are loaded. By default only uploaded ones are. */
+  readonly pictureHosts?: readonly string[];
   /** The WebSocket class, for a runtime that has no global one. */
   readonly WebSocket?: SocketConstructor;
 }
@@ -42,6 +44,7 @@ export function toSettings(options: ChatOptions): Settings {
     deviceName: options.deviceName ?? "",
     encryption: options.encryption,
     cache: options.cache ?? false,
+    pictureHosts: options.pictureHosts ?? [],
     replay: options.replay ?? false,
     requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
     WebSocket: socket ?? refuse(ErrorCode.UNSUPPORTED, "this runtime has no WebSocket: pass the option WebSocket"),

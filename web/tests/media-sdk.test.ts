@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import type { ServerResponse } from "node:http";
 import { after, afterEach, test } from "node:test";
 import { WebSocket } from "ws";
-import { download, upload } from "../sdk/media.js";
+import { download, pictureUrl, upload } from "../sdk/media.js";
 import { ErrorCode, type ChatOptions } from "../sdk/node.js";
 import { app, cache, server, stall } from "./support/cdn.js";
 import { png } from "./support/png.js";
@@ -74,4 +74,18 @@ test("the names that other systems write are accepted, and a file can be an avat
   }
   const avatarUrl = (await upload(dan, new Blob([png()], { type: "image/png" }))).url;
   assert.equal((await dan.setProfile({ avatarUrl })).avatarUrl, avatarUrl);
+});
+
+test("a picture is loaded only from the client's own server or from a listed host", async () => {
+  const eli = await server.user("eli", { pictureHosts: ["CDN.example"] });
+  const path = `/v1/media/${"0".repeat(64)}`;
+  assert.equal(pictureUrl(eli, `https://other.example${path}`), server.url + path);
+  assert.equal(pictureUrl(eli, "https://cdn.example/a.png"), "https://cdn.example/a.png");
+  for (const start of [
+    "http://cdn.example",
+    "https://cdn.example.org",
+    "https://cdn.example@other.example",
+    "https://",
+  ])
+    assert.equal(pictureUrl(eli, `${start}/a.png`), undefined, start);
 });

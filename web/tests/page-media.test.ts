@@ -7,6 +7,7 @@ import { after, afterEach, test } from "node:test";
 import type { Page } from "playwright-core";
 import { download, listFiles, upload, uploadFile } from "../sdk/media.js";
 import { act, Browsers, button, withoutChromium } from "./support/browser.js";
+import { png } from "./support/png.js";
 import { Server } from "./support/server.js";
 import { collect, eventually, until } from "./support/waiting.js";
 
@@ -158,4 +159,17 @@ test("the page deletes a file with its message, unless the user keeps it", inChr
     await button(page, "Delete for everyone").click();
   }
   await eventually(async () => (await listFiles(ida)).map(({ name }) => name), ["kept"]);
+});
+
+test("the picture of a stranger or of his group is not loaded from his host", { skip: withoutChromium }, async () => {
+  const mal = await server.user("mal");
+  await mal.setProfile({ displayName: "Mal Function", avatarUrl: "https://pictures.example/mal.png" });
+  const { id } = await mal.createGroup("Bait", ["vic"]);
+  await mal.setGroupAvatar(id, "https://pictures.example/group.png");
+  await mal.send(id, "hello");
+  const device = await browsers.device();
+  await device.route("https://pictures.example/*", (route) => route.fulfill({ body: png() }));
+  const page = await browsers.open(server, "vic", `#c/${id}`, device);
+  await page.getByRole("log").getByText("MF", { exact: true }).waitFor();
+  assert.equal(await page.locator(".avatar img").count(), 0);
 });

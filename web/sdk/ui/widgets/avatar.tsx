@@ -2,7 +2,7 @@
 
 import { useEffect, useState, type ReactElement } from "react";
 import { isGroup } from "../../index.js";
-import { mediaUrl } from "../../files/address.js";
+import { pictureUrl } from "../../media/picture-url.js";
 import { useModel } from "../model.js";
 import { Replaceable } from "./host.js";
 import { Icon } from "./icon.js";
@@ -14,15 +14,15 @@ export function Avatar({ id = 0n, name, isChannel }: { id?: bigint; name: string
   const model = useModel();
   const [brokenUrl, setBrokenUrl] = useState("");
   useEffect(() => setBrokenUrl(""), [model.client.status]);
-  const address = (isGroup(id) ? model.account.find(id) : model.people.profile(id))?.avatarUrl ?? "";
-  const url = mediaUrl(model.client, address) ?? (address.startsWith("https://") ? address : "");
+  const address = (isGroup(id) ? model.account.find(id) : model.people.profile(id))?.avatarUrl;
+  const url = pictureUrl(model.client, address);
   const initials = name.split(/\s+(?:&\s+)?/, 2).map(([first]) => first?.toUpperCase());
   const online = model.account.presence.get(id)?.online ?? false;
   return (
     <span className="portrait" aria-hidden>
       <Replaceable
         render={model.options.renderAvatar}
-        value={{ id, name, url: url || undefined, online }}
+        value={{ id, name, url, online }}
         subject={`${id} ${name} ${url} ${online}`}
       >
         <span className={`avatar hue-${id % HUES} ${isGroup(id) ? "square" : ""}`}>
