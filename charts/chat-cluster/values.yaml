@@ -35,6 +35,7 @@ scaleIn: {}
 failover: {}
 #  replaceAfter: 10m
 
+# A new or lower limit for a running cluster waits for a confirmation, which the condition SpecValid explains.
 retention: {}
 #  age: 30d
 #  size: 5Gi
@@ -139,7 +140,6 @@ bootstrap: {}
 #      name: s3-keys
 #  backup: latest
 #  optional: true
-#  mode: Auto
 
 # Settings of chatd, as in docs/reference/configuration.md.
 settings: {}

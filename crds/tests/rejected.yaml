@@ -15,6 +15,7 @@
 - {name: a memory limit in millibytes, spec: {resources: {limits: {memory: 512m}}}, message: Write mebibytes as Mi}
 - {name: a memory limit in bytes, spec: {resources: {limits: {memory: 512}}}, message: at least 16Mi}
 - {name: a retention age without a unit, spec: {retention: {age: "30"}}, message: retention.age must be a duration}
+- {name: a retention age in months, spec: {retention: {age: 6m}}, message: retention.age must be a duration}
 - {name: a retention size that is too small, spec: {retention: {size: 1Ki}}, message: retention.size must be a quantity}
 - name: a changed storage class
   before: {}

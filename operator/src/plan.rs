@@ -80,10 +80,14 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     }
     // The budget closes before a drain begins, so that an eviction cannot stop a second node.
     actions.extend(Budget::of(cluster, observed, &step).actions(cluster));
-    actions.extend(network.iter().cloned().map(Action::Apply));
+    // A refused route is neither created nor changed, and one that exists keeps serving.
+    let is_route_refused = validate::plain_route(cluster).is_some();
+    let accepted = network
+        .iter()
+        .filter(|it| it.kind != Kind::HTTPRoute || !is_route_refused);
+    actions.extend(accepted.cloned().map(Action::Apply));
     // This precedes the step, which may restart the member that is asked.
-    let retention = observed.retention.iter().filter(|it| it.pending.is_some());
-    actions.extend(retention.map(|it| Action::SetRetention(it.ordinal)));
+    actions.extend(crate::retention::due(cluster, observed).map(Action::SetRetention));
     actions.extend(step.actions);
     actions.extend(remove_unused(cluster, observed, &network));
     // The member that is asked must not be about to stop.

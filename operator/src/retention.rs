@@ -1,6 +1,6 @@
 //! Compares `spec.retention` with the limits that the cluster has.
 
-use chat_admin::{Retention, RetentionRequest};
+use chat_admin::{Retention, RetentionOutcome, RetentionRequest};
 
 use crate::{
     cluster::Cluster,
@@ -9,7 +9,7 @@ use crate::{
     validate::{Finding, Verdict},
 };
 
-/// The request that makes the cluster follow the spec. Editing the spec is the confirmation.
+/// The request that makes the cluster follow the spec.
 pub(crate) fn request(cluster: &Cluster, dry_run: bool) -> RetentionRequest {
     let spec = &cluster.spec.retention;
     let or_off = |limit: &Option<String>| Some(limit.as_deref().unwrap_or("off").to_owned());
@@ -47,6 +47,29 @@ pub(crate) async fn observe(
     })
 }
 
+/// The dry run of a change that could delete messages. A person confirms it by setting the limits with `chatctl`,
+/// because a rollback would bring back a confirmation in the spec together with the old limits.
+fn unconfirmed<'a>(cluster: &Cluster, observed: &'a Observed) -> Option<&'a RetentionOutcome> {
+    let retention = observed.retention.as_ref()?;
+    let outcome = retention.pending.as_ref()?;
+    let change = outcome.change;
+    let is_new = cluster.status.current_version.is_none();
+    let has_nothing_to_lose = outcome.warning.is_none()
+        && (change.stored_bytes == 0 || (is_new && change.deleted_bytes == 0));
+    // Resuming a paused retention needs a confirmation of its own.
+    let is_harmless = has_nothing_to_lose
+        || retention.is_paused == Some(true)
+        || !change.retention.is_stricter_than(change.previous);
+    (!is_harmless).then_some(outcome)
+}
+
+/// The member that is to get the limits of the spec, if they differ and need no confirmation.
+pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<usize> {
+    let retention = observed.retention.as_ref()?;
+    (retention.pending.is_some() && unconfirmed(cluster, observed).is_none())
+        .then_some(retention.ordinal)
+}
+
 /// Why `spec.retention` is not applied. This problem blocks nothing else.
 pub(crate) fn problem(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let desired = match desired(cluster) {
@@ -57,6 +80,19 @@ pub(crate) fn problem(cluster: &Cluster, observed: &Observed) -> Option<Finding>
             return Some(Finding::new("InvalidRetention", message));
         }
     };
+    if let Some(RetentionOutcome { change, .. }) = unconfirmed(cluster, observed) {
+        let RetentionRequest { age, size, .. } = request(cluster, true);
+        let message = format!(
+            "The cluster keeps its limits ({}), because spec.retention ({desired}) would delete messages for good: {} at once. To confirm, run kubectl exec --namespace {} {} -- chatctl cluster retention --age {} --size {} --yes. Otherwise raise spec.retention.",
+            change.previous,
+            change.deleted_share(),
+            cluster.namespace,
+            cluster.pod_name(0),
+            age?,
+            size?
+        );
+        return Some(Finding::new("RetentionNeedsConfirmation", message));
+    }
     let status = observed.retention.as_ref()?.status;
     (!status.finalized && desired != status.retention).then(|| {
         let message = "spec.retention takes effect once every node runs a version with retention \

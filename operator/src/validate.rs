@@ -76,6 +76,8 @@ pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding>
         .or_else(|| reserved_name(cluster))
         .map(|message| Finding::new("InvalidSettings", message))
         .or_else(|| too_little_memory(cluster))
+        .or_else(|| plain_route(cluster))
+        .or_else(|| restore_without_roles(cluster, observed))
         .or_else(|| missing_secret(cluster, observed))
         .or_else(|| missing_storage_class(cluster, observed))
         .or_else(|| abandoned_restore(cluster, observed))
@@ -117,6 +119,28 @@ fn too_little_memory(cluster: &Cluster) -> Option<Finding> {
         );
         Finding::new("InvalidResources", message)
     })
+}
+
+/// A route without a `sectionName` attaches to every listener of its Gateway. The API server accepts it, because
+/// a resource of 0.1.6 may have one.
+pub(crate) fn plain_route(cluster: &Cluster) -> Option<Finding> {
+    let route = cluster.spec.listeners.http_route.as_ref()?;
+    let mut parents = route.parent_refs.iter();
+    let parent = parents.find(|it| it.section_name.as_deref().is_none_or(str::is_empty))?;
+    (!route.allow_plain_http).then(|| {
+        let message = format!(
+            "The listeners of the Gateway {} that have no TLS would also serve the route, and clients could send their tokens in clear. Name an HTTPS listener in spec.listeners.httpRoute.parentRefs[].sectionName, or set spec.listeners.httpRoute.allowPlainHttp.",
+            parent.name
+        );
+        Finding::new("RouteWithoutTls", message)
+    })
+}
+
+/// Such a version would act on the backups, files and webhooks of a source that still runs.
+fn restore_without_roles(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let would_restore = cluster.spec.bootstrap.is_some() && observed.claims.is_empty();
+    let message = "spec.bootstrap needs chatd 0.1.6 or later, which also restores older backups. Raise spec.version.";
+    (would_restore && cluster.predates_roles()).then(|| Finding::new("InvalidSettings", message))
 }
 
 /// Nodes need the source of a restore until all of them have downloaded their shards.

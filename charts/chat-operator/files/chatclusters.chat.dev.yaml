@@ -292,7 +292,7 @@ spec:
                 nullable: true
                 properties:
                   acceptLoss:
-                    description: What the restore may leave out if it is damaged. Set it after a restore has failed and named the damage. It needs chatd 0.1.6.
+                    description: What the restore may leave out if it is damaged. Set it after a restore has failed and named the damage. It needs an ID in `backup`.
                     nullable: true
                     properties:
                       erasures:
@@ -332,7 +332,7 @@ spec:
                     type: object
                   mode:
                     default: Auto
-                    description: A `Copy` changes none of its source's backups and media files, and sends nothing to its webhooks and devices. A `Replacement` takes them over once the source has stopped. `Auto` makes a copy if the source still runs. A later change to `Replacement` promotes a copy, which cannot be undone. `Copy` and `Replacement` need chatd 0.1.6.
+                    description: A `Copy` changes none of its source's backups and media files, and sends nothing to its webhooks and devices. A `Replacement` takes them over once the source has stopped. `Auto` is a copy too, but may start empty or adopt existing volumes. A later change to `Replacement` promotes a copy, which cannot be undone.
                     enum:
                     - Auto
                     - Copy
@@ -340,7 +340,11 @@ spec:
                     type: string
                   optional:
                     default: false
-                    description: Starts an empty cluster if `source` holds no backup, so that one spec serves the first install and a disaster. An unreachable source never counts as empty, and the mode `Copy` always needs a backup. It needs chatd 0.1.6.
+                    description: Starts an empty cluster if `source` holds no backup, so that one spec serves the first install and a disaster. An unreachable source never counts as empty, and the mode `Copy` always needs a backup.
+                    type: boolean
+                  repeatRemovals:
+                    description: With `false`, the restore undoes the revocations, bans and deletions since the backup. It needs chatd 0.1.7.
+                    nullable: true
                     type: boolean
                   source:
                     description: The `backup.destination` of the cluster that made the backup. An unset endpoint, region, CA or Secret is taken from this cluster's `backup.destination`.
@@ -496,6 +500,10 @@ spec:
                     description: A route of the Gateway API for WebSocket, media files and the web chat. The Gateway terminates TLS, and the pods then also accept WebSocket without TLS.
                     nullable: true
                     properties:
+                      allowPlainHttp:
+                        default: false
+                        description: Allows a Gateway without a `sectionName`, so that its listeners without TLS serve the route too.
+                        type: boolean
                       annotations:
                         additionalProperties:
                           type: string
@@ -529,7 +537,7 @@ spec:
                               nullable: true
                               type: string
                             sectionName:
-                              description: The name of an HTTPS listener. When it is unset, all listeners serve the route, including those without TLS.
+                              description: The name of an HTTPS listener. It is required unless `allowPlainHttp` is set.
                               nullable: true
                               type: string
                           required:
@@ -548,7 +556,7 @@ spec:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations of the Ingress.
+                        description: Annotations of the Ingress. They override those with which the operator lets uploads pass nginx.
                         type: object
                       className:
                         description: The ingress class. When it is unset, the default class is used.
@@ -1900,16 +1908,16 @@ spec:
                 type: object
               retention:
                 default: {}
-                description: When the oldest messages are deleted. Without a limit, nothing is deleted. A change needs no restart, and lowering a limit deletes messages for good.
+                description: When the oldest messages are deleted. Without a limit, nothing is deleted. A change needs no restart. A new or lower limit waits for a confirmation, whose command is in the condition `SpecValid`.
                 properties:
                   age:
-                    description: The age at which messages are deleted, such as `30d` or `12h`, and at least `1m`. When it is unset, there is no age limit.
+                    description: The age at which messages are deleted, such as `30d`, `12h` or `1h30m`, and at least `60s`. When it is unset, there is no age limit.
                     maxLength: 32
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: retention.age must be a duration with the units s, m (minutes), h or d, such as 30d. Remove the field to keep messages of any age.
-                      rule: self.matches('^([0-9]+([.][0-9]+)?(s|m|h|d))+$')
+                    - message: retention.age must be a duration with the units s, m, h or d. Write six months as 180d, and six minutes as 6m0s. Remove the field to keep messages of any age.
+                      rule: self.matches('^([0-9]+([.][0-9]+)?(s|m|h|d))+$') && !self.matches('^[0-9.]+m$')
                   size:
                     description: The size of one replica of all shards together, such as `5Gi`, and at least `256Ki` for each shard. When it is unset, there is no size limit.
                     maxLength: 32

@@ -88,7 +88,6 @@ pub(super) fn rehearsal(harness: &mut Harness) -> Result<()> {
     send_and_back_up(&source, "second")?;
     let backups = source.chatctl("backup list")?;
 
-    // The mode stays Auto, so the copy has to find out that its source runs.
     values["bootstrap"]["backup"] = older.as_str().into();
     values["backup"]["requestedAt"] = "in the copy".into();
     let copy = create(harness, &values)?;
@@ -137,6 +136,8 @@ pub(super) fn lost_namespace(harness: &mut Harness) -> Result<()> {
     delete_namespace(&chat)?;
 
     let chat = create(harness, &values)?;
+    chat.wait_for("Copy", true, &newest)?;
+    chat.release(&values, "--wait --set bootstrap.mode=Replacement")?;
     chat.wait_for("Copy", false, &newest)?;
     ensure!(
         chat.get()?["status"]["restore"]["backup"] == newest,

@@ -122,6 +122,7 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
         settings["restore.backup"] = json!(bootstrap.backup);
         settings["restore.optional"] = json!(bootstrap.optional.then_some(true));
         settings["restore.accept_loss"] = json!(accepted_loss(bootstrap));
+        settings["restore.repeat_removals"] = json!(bootstrap.repeat_removals);
         settings["restore.mode"] = match bootstrap.mode {
             RestoreMode::Auto => Value::Null,
             RestoreMode::Copy => "copy".into(),

@@ -10,6 +10,14 @@ use crate::{
     observed::Observed,
 };
 
+/// By default, the two controllers that are built on nginx refuse a body above 1 MiB, and hold it back until it is
+/// complete. The nodes check the size of each part, and can resume an upload only from the bytes that they have.
+const UPLOAD_ANNOTATIONS: [(&str, &str); 3] = [
+    ("nginx.ingress.kubernetes.io/proxy-body-size", "0"),
+    ("nginx.ingress.kubernetes.io/proxy-request-buffering", "off"),
+    ("nginx.org/client-max-body-size", "0"),
+];
+
 /// The objects of this module that the spec asks for.
 pub(crate) fn objects(cluster: &Cluster, observed: &Observed) -> Vec<Object> {
     let mut objects = vec![nodes_service(cluster)];
@@ -144,8 +152,14 @@ fn api_rule(cluster: &Cluster) -> Option<Value> {
 fn ingress(cluster: &Cluster) -> Option<Object> {
     let ingress = cluster.spec.listeners.ingress.as_ref()?;
     let backend = json!({"service": {"name": cluster.name, "port": {"name": "websocket"}}});
+    let mut annotations = ingress.annotations.clone();
+    for (key, value) in cluster.spec.media.iter().flat_map(|_| UPLOAD_ANNOTATIONS) {
+        annotations
+            .entry(key.into())
+            .or_insert_with(|| value.into());
+    }
     let manifest = json!({
-        "metadata": {"annotations": ingress.annotations},
+        "metadata": {"annotations": annotations},
         "spec": {
             "ingressClassName": ingress.class_name,
             "tls": [{"hosts": [ingress.host], "secretName": ingress.tls_secret_name}],

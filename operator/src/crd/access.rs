@@ -125,7 +125,7 @@ pub struct Ingress {
     /// The Secret with the certificate that the ingress controller presents. When it is unset, the controller uses its default certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_secret_name: Option<String>,
-    /// Annotations of the Ingress.
+    /// Annotations of the Ingress. They override those with which the operator lets uploads pass nginx.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }

@@ -193,15 +193,18 @@ pub struct Bootstrap {
     #[serde(default = "latest")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9-]+$"), length(max = 64))]
     pub backup: String,
-    /// Starts an empty cluster if `source` holds no backup, so that one spec serves the first install and a disaster. An unreachable source never counts as empty, and the mode `Copy` always needs a backup. It needs chatd 0.1.6.
+    /// Starts an empty cluster if `source` holds no backup, so that one spec serves the first install and a disaster. An unreachable source never counts as empty, and the mode `Copy` always needs a backup.
     #[serde(default)]
     pub optional: bool,
-    /// A `Copy` changes none of its source's backups and media files, and sends nothing to its webhooks and devices. A `Replacement` takes them over once the source has stopped. `Auto` makes a copy if the source still runs. A later change to `Replacement` promotes a copy, which cannot be undone. `Copy` and `Replacement` need chatd 0.1.6.
+    /// A `Copy` changes none of its source's backups and media files, and sends nothing to its webhooks and devices. A `Replacement` takes them over once the source has stopped. `Auto` is a copy too, but may start empty or adopt existing volumes. A later change to `Replacement` promotes a copy, which cannot be undone.
     #[serde(default)]
     pub mode: RestoreMode,
-    /// What the restore may leave out if it is damaged. Set it after a restore has failed and named the damage. It needs chatd 0.1.6.
+    /// What the restore may leave out if it is damaged. Set it after a restore has failed and named the damage. It needs an ID in `backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accept_loss: Option<AcceptedLoss>,
+    /// With `false`, the restore undoes the revocations, bans and deletions since the backup. It needs chatd 0.1.7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeat_removals: Option<bool>,
 }
 
 /// The value of `bootstrap.backup` that names the newest backup.
@@ -214,7 +217,7 @@ fn latest() -> String {
 /// How a restored cluster relates to the one that made the backup.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub enum RestoreMode {
-    /// The cluster is a copy if its source still runs.
+    /// A restored cluster is a copy until it is promoted.
     #[default]
     Auto,
     /// The cluster changes nothing of its source.

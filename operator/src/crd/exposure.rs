@@ -79,6 +79,9 @@ pub struct HttpRoute {
     /// The Gateways that serve the route, from 1 to 32.
     #[schemars(length(min = 1, max = 32))]
     pub parent_refs: Vec<GatewayRef>,
+    /// Allows a Gateway without a `sectionName`, so that its listeners without TLS serve the route too.
+    #[serde(default)]
+    pub allow_plain_http: bool,
     /// At most 16 host names that clients use. When the list is empty, the route has those of the Gateway's listener.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
@@ -112,7 +115,7 @@ pub struct GatewayRef {
     /// The namespace of the Gateway. The default is that of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// The name of an HTTPS listener. When it is unset, all listeners serve the route, including those without TLS.
+    /// The name of an HTTPS listener. It is required unless `allowPlainHttp` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub section_name: Option<String>,
 }

@@ -75,7 +75,7 @@ pub struct ChatClusterSpec {
     pub reconcile: ReconcileMode,
     /// The persistent volume of each node.
     pub storage: Storage,
-    /// When the oldest messages are deleted. Without a limit, nothing is deleted. A change needs no restart, and lowering a limit deletes messages for good.
+    /// When the oldest messages are deleted. Without a limit, nothing is deleted. A change needs no restart. A new or lower limit waits for a confirmation, whose command is in the condition `SpecValid`.
     pub retention: Retention,
     /// How nodes and shard replicas are spread over zones.
     pub topology: Topology,
@@ -238,11 +238,11 @@ impl Default for Storage {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Retention {
-    /// The age at which messages are deleted, such as `30d` or `12h`, and at least `1m`. When it is unset, there is no age limit.
+    /// The age at which messages are deleted, such as `30d`, `12h` or `1h30m`, and at least `60s`. When it is unset, there is no age limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
-        "rule": "self.matches('^([0-9]+([.][0-9]+)?(s|m|h|d))+$')",
-        "message": "retention.age must be a duration with the units s, m (minutes), h or d, such as 30d. Remove the field to keep messages of any age."
+        "rule": "self.matches('^([0-9]+([.][0-9]+)?(s|m|h|d))+$') && !self.matches('^[0-9.]+m$')",
+        "message": "retention.age must be a duration with the units s, m, h or d. Write six months as 180d, and six minutes as 6m0s. Remove the field to keep messages of any age."
     }]))]
     pub age: Option<String>,
     /// The size of one replica of all shards together, such as `5Gi`, and at least `256Ki` for each shard. When it is unset, there is no size limit.

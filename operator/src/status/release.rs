@@ -22,12 +22,13 @@ const STALLED: &str = "Stalled";
 /// The time for an autoscaler to add a Kubernetes node, or for another controller to create a Secret.
 const STALLED_AFTER: SignedDuration = SignedDuration::from_mins(5);
 /// The reasons that no waiting removes.
-const PERMANENT: [&str; 7] = [
+const PERMANENT: [&str; 8] = [
     DOWNGRADE_REFUSED,
     "InvalidResources",
     "InvalidRetention",
     "InvalidSchedule",
     "InvalidSettings",
+    "RouteWithoutTls",
     "VolumeNotExpandable",
     "VolumesMismatch",
 ];

@@ -1,6 +1,6 @@
 //! Load balancers, IP families and the route of the Gateway API.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     apps::config,
@@ -82,6 +82,43 @@ async fn a_route_keeps_the_port_without_tls_internal_and_goes_with_its_field() {
 }
 
 #[tokio::test]
+async fn a_route_for_all_listeners_stops_no_pod_and_serves_only_if_the_spec_allows_it() {
+    let mut rig = Rig::running().await;
+    let route = |allow: Value| json!({"httpRoute": {"parentRefs": [{"name": "public"}], "allowPlainHttp": allow}});
+    rig.change(json!({"listeners": route(Value::Null)})).await;
+    rig.assert_condition("Stalled", "True RouteWithoutTls", "allowPlainHttp");
+    assert!(rig.names("httproutes").is_empty() && rig.restarts().is_empty());
+    rig.change(json!({"listeners": route(true.into())})).await;
+    assert_eq!(rig.restarts().len(), 3);
+
+    // This is the upgrade of a cluster whose route an earlier operator has created.
+    rig.change(json!({"listeners": route(Value::Null), "version": "2"}))
+        .await;
+    rig.assert_condition("SpecValid", "False RouteWithoutTls", "sectionName");
+    assert_eq!(
+        (rig.names("httproutes").len(), rig.restarts().len()),
+        (1, 3)
+    );
+}
+
+#[tokio::test]
+async fn an_ingress_lets_the_parts_of_uploads_pass_nginx() {
+    let size = "nginx.ingress.kubernetes.io/proxy-body-size";
+    let rig = Rig::with(json!({
+        "listeners": {"ingress": {"host": "chat.example.com", "annotations": {size: "64m"}}},
+        "media": {"bucket": {"url": "s3://chat/media"}},
+    }))
+    .await;
+    let annotations = rig.get("ingresses", "chat")["metadata"]["annotations"].take();
+    assert_eq!(annotations[size], "64m");
+    assert_eq!(
+        annotations["nginx.ingress.kubernetes.io/proxy-request-buffering"],
+        "off"
+    );
+    assert_eq!(annotations["nginx.org/client-max-body-size"], "0");
+}
+
+#[tokio::test]
 async fn a_refused_service_or_route_stops_no_backup_or_replacement_but_keeps_tls_on() {
     for (plural, kind) in [("services", "Service"), ("httproutes", "HTTPRoute")] {
         let mut rig = Rig::with(json!({
@@ -93,7 +130,7 @@ async fn a_refused_service_or_route_stops_no_backup_or_replacement_but_keeps_tls
         let template = |rig: &Rig| rig.get("statefulsets", "chat")["spec"]["template"].take();
         let (before, node) = (template(&rig), rig.node("chat-1"));
         rig.world().refused = Some(named(plural, "chat"));
-        let listeners = json!({"service": null, "httpRoute": {"parentRefs": [{"name": "public"}]}});
+        let listeners = json!({"service": null, "httpRoute": {"parentRefs": [{"name": "public", "sectionName": "https"}]}});
         rig.change(json!({"listeners": listeners})).await;
         rig.change(json!({"backup": {"requestedAt": "now"}})).await;
         assert_eq!(rig.world().backup_requests.len(), 1);

@@ -56,7 +56,7 @@ async fn an_obstacle_that_may_pass_fails_each_release_only_after_five_minutes() 
     for version in ["missing", "crashing"] {
         rig.change(json!({"version": version})).await;
         rig.after_minutes(4).await;
-        rig.change(json!({"retention": {"age": format!("{}d", version.len())}}))
+        rig.change(json!({"scaleIn": {"minFreePercent": version.len()}}))
             .await;
         rig.after_minutes(4).await;
         assert_eq!(state(&rig), "InProgress");

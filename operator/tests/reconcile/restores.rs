@@ -77,10 +77,11 @@ async fn an_unfinished_restore_survives_a_reinstall_and_can_accept_a_loss() {
     rig.world().unschedulable = ["chat-0", "chat-1", "chat-2"].map(String::from).into();
     rig.change(bootstrap(json!({"backup": "b7"}))).await;
     rig.change(bootstrap(
-        json!({"acceptLoss": {"shards": [2, 5], "erasures": true}}),
+        json!({"acceptLoss": {"shards": [2, 5], "erasures": true}, "repeatRemovals": false}),
     ))
     .await;
     assert_eq!(config(&rig)["restore"]["accept_loss"], "2,5,erasures");
+    assert_eq!(config(&rig)["restore"]["repeat_removals"], false);
     for pod in rig.names("pods") {
         rig.world().unschedulable.remove(&pod);
         rig.settle().await;
@@ -107,6 +108,15 @@ async fn a_missing_backup_is_named_and_the_restore_can_become_optional() {
     rig.settle().await;
     assert_eq!(config(&rig)["restore"]["optional"], true);
     assert_eq!(rig.condition("Progressing"), "False Complete");
+}
+
+#[tokio::test]
+async fn a_version_that_cannot_act_as_a_copy_restores_nothing() {
+    let mut rig = not_started().await;
+    rig.set(&json!({"version": "0.1.5"}));
+    rig.change(bootstrap(json!({}))).await;
+    rig.assert_condition("SpecValid", "False InvalidSettings", "spec.version");
+    assert!(rig.images().is_empty());
 }
 
 #[tokio::test]

@@ -22,29 +22,48 @@ fn notes(rig: &Rig) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_change_is_applied_once_without_a_restart_and_says_how_much_it_deletes() {
+async fn a_lower_limit_waits_for_a_confirmation_and_a_higher_one_applies_without_a_restart() {
     let mut rig = Rig::running().await;
-    assert_eq!((limits(&rig), notes(&rig).len()), ("off".into(), 0));
     rig.change(json!({"retention": {"age": "30d", "size": "1Gi"}}))
         .await;
-    assert_eq!(limits(&rig), "age 30d, size 1.0 GiB");
-    let [note] = &notes(&rig)[..] else {
-        panic!("{:?}", notes(&rig));
+    assert_eq!((limits(&rig), notes(&rig).len()), ("off".into(), 0));
+    for part in [
+        "about 3.0 GiB of the 4.0 GiB stored at once",
+        "chat-0 -- chatctl cluster retention --age 30d --size 1Gi --yes",
+    ] {
+        rig.assert_condition("SpecValid", "False RetentionNeedsConfirmation", part);
+    }
+    // This is what that command does.
+    rig.world().retention = chat_admin::Retention {
+        age_ms: 30 * 86_400_000,
+        size_bytes: 1 << 30,
     };
-    assert!(
-        note.contains(
-            "about 3.0 GiB of the 4.0 GiB stored at once. However, the limits may delete more."
-        ),
-        "{note}"
-    );
-
     // Another spelling of the same limits is no change.
     rig.change(json!({"retention": {"age": "720h", "size": "1024Mi"}}))
         .await;
-    assert_eq!(notes(&rig).len(), 1);
-    rig.change(json!({"retention": null})).await;
-    assert_eq!(limits(&rig), "off");
+    assert!(rig.condition("SpecValid").starts_with("True") && notes(&rig).is_empty());
+
+    rig.change(json!({"retention": {"age": "90d", "size": null}}))
+        .await;
+    assert_eq!((limits(&rig), notes(&rig).len()), ("age 90d".into(), 1));
     assert_eq!(rig.restarts(), [""; 0]);
+    // A rollback brings the lower limit back, and its other changes apply.
+    rig.change(json!({"retention": {"age": "30d"}, "version": "2"}))
+        .await;
+    assert_eq!((limits(&rig), rig.restarts().len()), ("age 90d".into(), 3));
+    rig.assert_condition(
+        "SpecValid",
+        "False RetentionNeedsConfirmation",
+        "--size off",
+    );
+}
+
+#[tokio::test]
+async fn a_reinstall_does_not_lower_the_limits_of_the_volumes_that_it_adopts() {
+    let mut rig = Rig::running().await;
+    rig.delete_cluster().await;
+    rig.change(json!({"retention": {"size": "1Gi"}})).await;
+    assert_eq!(limits(&rig), "off");
 }
 
 #[tokio::test]
@@ -78,7 +97,7 @@ async fn limits_wait_for_a_cluster_that_supports_them() {
     assert_eq!(limits(&rig), "off");
     rig.world().lacks_retention = false;
     rig.settle().await;
-    assert_eq!(limits(&rig), "size 1.0 GiB");
+    rig.assert_condition("SpecValid", "False RetentionNeedsConfirmation", "1.0 GiB");
 }
 
 #[tokio::test]
