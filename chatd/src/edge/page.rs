@@ -9,13 +9,13 @@ use flate2::{Compression, write::GzEncoder};
 
 use super::websocket::upgrade::{has_token, header_slots, tokens};
 
-/// Scripts and styles come only from this origin, and no string can become markup. Images may come from
-/// elsewhere because profiles name their avatars by URL. Files also travel to and from `media_origins`.
+/// Scripts, styles and images come only from this origin, and no string can become markup.
+/// Files also travel to and from `media_origins`.
 fn security_headers(media_origins: &[String]) -> String {
     let media: String = media_origins.iter().flat_map(|it| [" ", it]).collect();
     format!(
         "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
-         connect-src 'self'{media}; worker-src 'self'; img-src 'self' https: blob:{media}; \
+         connect-src 'self'{media}; worker-src 'self'; img-src 'self' blob:{media}; \
          media-src 'self' blob:{media}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
          require-trusted-types-for 'script'; trusted-types service-worker\r\n\
          X-Content-Type-Options: nosniff\r\n\
