@@ -18,6 +18,7 @@ use crate::schema::command::split::DivideQueues;
 use crate::schema::rows::progress;
 use crate::schema::settings::RETENTION_PAUSED;
 use crate::shard::leader::tail_cache::CACHED_MS;
+use crate::shard::message_id;
 
 /// How soon a check is repeated that had to wait, or whose proposal Raft or the WAL refused.
 const RETRY_MS: u64 = 100;
@@ -92,6 +93,10 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         shared.layouts_read += 1;
         let store = self.state.replica.store();
+        if !planner.has_clock() {
+            let newest = message_id::highest(store)?;
+            planner.start_clock(now, (newest.0 > 0).then(|| newest.unix_ms()));
+        }
         let steady_ms = planner.steady_ms(now);
         if planner.awaits_proposal(progress::progress(store)?.number) {
             return Ok(());

@@ -9,6 +9,8 @@ const MAX_CHECK_MS: u64 = 60_000;
 const MAX_STEP_MS: u64 = 10_000;
 /// A larger jump ahead counts after it has lasted this long.
 const JUMP_DELAY_MS: u64 = 3_600_000;
+/// A new leader's clock may be this far ahead of the shard's newest message and still count at once.
+const MAX_IDLE_MS: u64 = 24 * 3_600_000;
 
 /// When a leader looks for the next step.
 #[derive(Debug, Default)]
@@ -54,6 +56,19 @@ impl Planner {
         self.due_ms = Some(due_ms);
     }
 
+    /// Whether the leader has read its clock.
+    pub(crate) const fn has_clock(&self) -> bool {
+        self.clock.is_some()
+    }
+
+    /// Takes a new leader's first reading. A long time since the shard's newest message counts as a jump ahead,
+    /// because a node can start with a wrong clock.
+    pub(crate) fn start_clock(&mut self, now: Now, newest_ms: Option<u64>) {
+        let distant_ms = newest_ms.filter(|ms| ms + MAX_IDLE_MS < now.unix_ms);
+        let unix_ms = distant_ms.unwrap_or(now.unix_ms);
+        self.clock = Some(Now { unix_ms, ..now });
+    }
+
     /// The system clock, except that a jump ahead counts only after it has lasted for an hour. A
     /// clock that is wrong for a shorter time therefore expires nothing early.
     pub(crate) fn steady_ms(&mut self, now: Now) -> u64 {
@@ -71,6 +86,21 @@ impl Planner {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_start_long_after_the_newest_message_counts_as_a_jump() {
+        for (idle_ms, first_ms) in [(MAX_IDLE_MS, 5 + MAX_IDLE_MS), (MAX_IDLE_MS + 1, 5)] {
+            let at = |mono_ms| Now {
+                mono_ms,
+                unix_ms: 5 + idle_ms + mono_ms,
+            };
+            let mut planner = Planner::default();
+            planner.start_clock(at(0), Some(5));
+            assert_eq!(planner.steady_ms(at(0)), first_ms);
+            let later = at(JUMP_DELAY_MS);
+            assert_eq!(planner.steady_ms(later), later.unix_ms);
+        }
+    }
 
     #[test]
     fn a_jump_ahead_counts_only_after_an_hour() {
