@@ -24,7 +24,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use chat_proto::ids::{MAX_SHARD, NodeId, SessionId, ShardId, mix64};
-use chatd_core::base::level::{Level, NodeLevel};
+use chatd_core::base::level::{Feature, Level, NodeLevel};
 use chatd_core::replication::topology::Topology;
 use chatd_core::rpc::peer::{self, SessionCount, ToNode};
 use chatd_core::rpc::request::{Request, ToShard};
@@ -504,6 +504,11 @@ impl Peers {
         asked.note(shard, node);
         if matches!(to.request, Request::Attach(_)) && self.speaks_oldest(node) {
             to.request.strip_for_protocol_6();
+        }
+        if let Request::Attach(attach) = &mut to.request
+            && !self.level().has(Feature::DeviceTokens)
+        {
+            attach.identity.token_digest = 0;
         }
         match ToNode::Request(to) {
             message if self.send_to_node(node, &message) => Forwarded::Sent,

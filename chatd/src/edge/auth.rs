@@ -203,13 +203,13 @@ impl Authenticator {
         self.check_audience(claims.audiences.as_deref())?;
         check_times(&claims, now)?;
         let name = self.name_of(&claims.subject)?;
-        identity(
-            app,
-            &name,
-            claims.device,
-            claims.issued_ms,
-            claims.expires_ms,
-        )
+        // A time of issue in another unit would pass every revocation of the user's tokens.
+        let issued_ms = (claims.issued_ms).filter(|ms| *ms <= now.unix_ms + RETRYABLE_SKEW_MS);
+        let mut identity = identity(app, &name, claims.device, issued_ms, claims.expires_ms)?;
+        if claims.device.is_none() {
+            identity.token_digest = digest_of(token);
+        }
+        Ok(identity)
     }
 
     /// Takes new keys; sessions that are open go on until their tokens expire.
@@ -349,6 +349,14 @@ impl Authenticator {
     }
 }
 
+/// Identifies a JWT, and is never 0. It omits the signature, because a holder can alter that of ECDSA.
+fn digest_of(token: &str) -> u64 {
+    let signed = token.rsplit_once('.').map_or(token, |(signed, _)| signed);
+    let hash = blake3::hash(signed.as_bytes());
+    let first = hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
+    u64::from_be_bytes(*first).max(1)
+}
+
 fn keys_unavailable(error: Option<String>) -> Rejection {
     let later = "the server cannot load the keys that sign tokens: try again";
     Rejection::new(&rejection::KEYS_UNAVAILABLE, Code::Unavailable, later)
@@ -408,6 +416,7 @@ fn identity(
         device,
         expires_ms,
         issued_ms,
+        token_digest: 0,
     })
 }
 

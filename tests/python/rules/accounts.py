@@ -46,6 +46,22 @@ async def a_revoked_device_is_closed_and_cannot_return(world: World) -> None:
     assert answer.exception(), "a device that revokes itself gets no DONE"
 
 
+@rule("R89")
+async def a_revocation_refuses_the_tokens_of_the_device(world: World) -> None:
+    first, second, own = (world.keys.token(sub=world.name("alice"), jti=it) for it in "abc")
+    phone = await world.session("alice", token=first)
+    await phone.request(reauth={"token": second})
+    laptop = await world.session("alice", token=first, device=new_device())
+    await laptop.request(deviceRevoke={"device": phone.device})
+    for token in (first, second):
+        stranger = world.session("alice", token=token, device=new_device())
+        assert await outcome(stranger) == "BAD_TOKEN"
+    shared = world.session("alice", token=first, device=laptop.device)
+    assert await outcome(shared) == "TOKEN_EXPIRED"
+    await laptop.ping()
+    await world.session("alice", token=own, device=laptop.device)
+
+
 @rule("R90")
 async def revoking_tokens_refuses_those_issued_earlier(world: World) -> None:
     name = world.name("alice")

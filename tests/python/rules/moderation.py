@@ -109,6 +109,8 @@ async def an_owner_bans_and_mutes_in_a_group(world: World) -> None:
     await alice.request(**sanction(alice, group, bob.name, ban=True, lift=True))
     assert (await bob.request(groupJoin=op(bob, group=group))).members == 2
     assert await outcome(bob.send({"group": group}, "back")) == "MUTED"
+    await backend(world, "PUT", f"/groups/{group}/members/{bob.name}/sanctions/mute")
+    assert await alice.refusal(**sanction(alice, group, bob.name, lift=True)) == "NOT_ALLOWED"
 
 
 @rule("R125")

@@ -255,19 +255,14 @@ async def a_cursor_of_another_generation_is_told_gap(world):
 
 
 @rule("R24")
-async def a_cursor_ahead_of_the_inbox_is_a_stale_leader_and_no_gap(world):
+async def a_cursor_ahead_of_the_inbox_gets_gap(world):
     bob = await world.session("bob")
     where = {**bob.where, "inboxSeq": 1}
-    await bob.close()
-    session = await world.opened()
-    await session.connection.write(
-        hello(session, world, token=f"dev:{bob.name}", device=bob.device, resume=where)
-    )
-    await session.ended_with("STALE_LEADER")
-    assert not session.now_here("gap")
-    # The device comes again, with what is true.
-    bob = await world.session("bob", resume={**where, "inboxSeq": 0})
-    assert await bob.placed() == 0
+    bob = await world.again(bob, resume=where)
+    assert (await bob.placed()).head == 0
+    alice = await world.session("alice")
+    await alice.send(bob.name, "one")
+    assert (await bob.event()).inboxSeq == 1
 
 
 @rule("R25")

@@ -42,16 +42,18 @@ async def an_app_reserves_rights_for_its_backend(world: World) -> None:
     await alice.request(groupCreate=creation)
     await set_policy(world, create_groups=False, upload=False, set_display_name=False)
     after = await alice.request(permissions={})
-    assert not (after.createGroups or after.upload or after.setDisplayName)
-    assert len(after.ListFields()) == 4
+    assert not (after.createGroups or after.createChannels or after.upload or after.setDisplayName)
+    assert len(after.ListFields()) == 3
     for request in (
         {"groupCreate": op(alice, name="second")},
+        {"groupCreate": op(alice, name="news", channel=True)},
         {"mlsCommit": commit(alice, 0, 0, name="secret")},
         {"mediaCreate": new_file(1)},
         {"profileSet": {"displayName": "Admin"}},
     ):
         assert await alice.refusal(**request) == "NOT_ALLOWED"
     await alice.request(profileSet={"displayName": "Alice", "custom": "{}"})
+    await set_policy(world, create_channels=True)
     await alice.request(groupCreate=op(alice, name="news", channel=True))
     assert (await alice.request(groupCreate=creation)).duplicate
 
@@ -113,6 +115,8 @@ async def anybody_joins_an_open_group(world: World) -> None:
     assert [one.user for one in event.groupChange.members] == [carol.user]
     again = await carol.request(groupJoin=op(carol, group=group))
     assert (again.members, again.groupSeq) == (2, state.groupSeq)
+    await owner.request(groupRemove=op(owner, group=group, members=[carol.user]))
+    assert await carol.refusal(groupJoin=op(carol, group=group)) == "NOT_ALLOWED"
     secret, alice, _ = await encrypted_group(world)
     assert await alice.refusal(**configuration(alice, secret, open=True)) == "UNSUPPORTED"
 

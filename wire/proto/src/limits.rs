@@ -61,6 +61,10 @@ pub const MENTIONS_COUNTED: usize = 100;
 pub const OPEN_REPORTS: u32 = 100;
 /// The most revoked devices that are remembered for a user. The oldest one is forgotten first.
 pub const REVOKED_DEVICES: usize = 1_000;
+/// The most tokens that are remembered for a device. The one that expires first is forgotten first.
+pub const DEVICE_TOKENS: usize = 16;
+/// The same for all revoked devices of a user.
+pub const REVOKED_TOKENS: usize = 160;
 /// A deleted key of the account data is reported for at least this many later changes.
 pub const ACCOUNT_DATA_DELETIONS: u32 = 1_000;
 /// Members of a channel.

@@ -429,6 +429,16 @@ fn the_limits_in_the_page_are_those_of_the_code() {
             "the oldest revocation is forgotten",
         ),
         (
+            "tokens of a device",
+            limits::DEVICE_TOKENS as u64,
+            "the first to expire is forgotten",
+        ),
+        (
+            "revoked tokens of a user",
+            limits::REVOKED_TOKENS as u64,
+            "the same",
+        ),
+        (
             "changes after a deleted key of account data",
             limits::ACCOUNT_DATA_DELETIONS.into(),
             "the deletion may be forgotten",
@@ -461,7 +471,7 @@ fn the_limits_in_the_page_are_those_of_the_code() {
         (
             "devices of a user",
             limits.devices.into(),
-            "`devices`; the longest unseen is replaced",
+            "`devices`; one is evicted (R26)",
         ),
         (
             "users mentioned in a message",

@@ -15,7 +15,7 @@ use super::permit::Permit;
 use super::{masks, relations, sanctions};
 use crate::base::plant::is_planted;
 use crate::replication::store::Unreadable;
-use crate::schema::rows::account::revoked_device_key;
+use crate::schema::rows::account::{Token, lists_token, revoked_device_key, revoked_tokens_key};
 use crate::schema::rows::action::Verb;
 use crate::schema::rows::erasure::{Erased, load_erased};
 use crate::schema::rows::group::{self, FormerMember, Group, Member};
@@ -502,6 +502,8 @@ impl Action for SendTo<'_> {
 pub(crate) struct Connect {
     /// When the session's token was issued.
     pub(crate) issued_ms: Option<u64>,
+    /// That token, if a revoked device can have used it.
+    pub(crate) token: Option<Token>,
     /// Whether the entry's rules include revocation and erasure.
     pub(crate) has_accounts: bool,
     /// The time of the command.
@@ -524,13 +526,25 @@ impl Action for Connect {
         if rows.has(&revoked_device_key(user, device))? && !is_planted!(ForgetsRevocation) {
             return Err(revoked().into());
         }
+        if let Some(token) = self.token
+            && lists_token(rows, &revoked_tokens_key(user), token)?
+        {
+            // A known device has shared the token. TOKEN_EXPIRED makes it fetch a new one and keep its data.
+            let is_known = rows.has(&keys::device(user.key(), device))?;
+            return refuse(
+                if is_known {
+                    Code::TokenExpired
+                } else {
+                    Code::BadToken
+                },
+                "a revoked device has used this token: connect with a new one",
+            );
+        }
         let owner: Profile = rows.load(&keys::profile(user.key()))?.unwrap_or_default();
         check_issued(self.issued_ms, owner.tokens_not_before_ms)?;
         sanctions::check(owner.ban.as_deref(), "this app", self.now_ms)?;
-        Ok(check_erased(
-            self.issued_ms,
-            &load_erased(rows, user)?.unwrap_or_default(),
-        )?)
+        let erased = load_erased(rows, user)?.unwrap_or_default();
+        Ok(check_erased(self.issued_ms, &erased, self.now_ms)?)
     }
 }
 
@@ -551,9 +565,15 @@ pub(crate) fn check_issued(issued_ms: Option<u64>, not_before_ms: u64) -> Result
 }
 
 /// Refuses an erased account's tokens, so that its devices do not create it again, and any token while
-/// the erasure is under way.
-pub(crate) fn check_erased(issued_ms: Option<u64>, erased: &Erased) -> Result<(), Refusal> {
+/// the erasure is under way or the account's ban holds.
+pub(crate) fn check_erased(
+    issued_ms: Option<u64>,
+    erased: &Erased,
+    now_ms: u64,
+) -> Result<(), Refusal> {
     check_issued(issued_ms, erased.tokens_not_before_ms)?;
+    let ban = erased.ban.map(|it| it.to_sanction(true));
+    sanctions::check(ban.as_ref(), "this app", now_ms)?;
     if erased.is_closed {
         let busy = "an earlier account with this name is being erased: try again";
         return Err(Refusal::new(Code::Unavailable, busy));

@@ -1,6 +1,9 @@
-//! The actions that an app's policy or a group's bans decide.
+//! The actions that an app's policy or a group's bans and removals decide.
 
-use chat_proto::ids::UserId;
+use chat_proto::{
+    error::Code,
+    ids::{GroupId, UserId},
+};
 
 use super::authorize::{Action, Actor};
 use super::permissions::check_right;
@@ -8,8 +11,9 @@ use super::sanctions;
 use crate::base::rules::Rules;
 use crate::schema::rows::group::Group;
 use crate::schema::rows::keys::Values;
+use crate::schema::rows::moderation::{Removal, removal_key};
 use crate::schema::rows::policy::Right;
-use crate::schema::view::Stepped;
+use crate::schema::view::{Stepped, refuse};
 
 /// Something that an app can reserve for its backend. The target is the right that it needs.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +34,8 @@ pub(crate) struct Admit<'a> {
     pub(crate) group: &'a Group,
     /// The target's name.
     pub(crate) name: &'a str,
+    /// The target joins without being added.
+    pub(crate) is_join: bool,
     pub(crate) now_ms: u64,
 }
 
@@ -38,7 +44,7 @@ impl Action for Admit<'_> {
     type Found = ();
 
     fn check(self, rows: &impl Values, actor: Actor<'_>, user: UserId) -> Stepped<()> {
-        let ban = sanctions::in_group(rows, self.group, user, true)?;
+        let ban = sanctions::in_group(rows, self.group, user, true)?.map(|it| it.sanction);
         sanctions::check(ban.as_ref(), "this group", self.now_ms).map_err(|mut refusal| {
             // Only the banned user is told the reason.
             if user != actor.user {
@@ -47,7 +53,18 @@ impl Action for Admit<'_> {
                     self.name
                 );
             }
-            refusal.into()
-        })
+            refusal
+        })?;
+        if self.is_join
+            && let Some(removal) =
+                rows.load::<Removal>(&removal_key(GroupId(self.group.group), user))?
+            && removal.msg_id > self.group.deleted_through
+        {
+            return refuse(
+                Code::NotAllowed,
+                "you were removed from this group: a member must add you again",
+            );
+        }
+        Ok(())
     }
 }

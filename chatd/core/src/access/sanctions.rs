@@ -9,10 +9,11 @@ use chat_proto::{
 
 use super::masks::{self, Masks};
 use crate::replication::store::Unreadable;
+use crate::schema::rows::erasure::Erased;
 use crate::schema::rows::group::Group;
-use crate::schema::rows::keys::Values;
+use crate::schema::rows::keys::{Profile, Values};
 use crate::schema::rows::moderation::{GroupSanction, Reported, sanction_key};
-use crate::schema::view::Stepped;
+use crate::schema::view::{Stepped, refuse};
 
 /// Whether a ban or a mute holds at this time.
 pub(crate) const fn holds(sanction: &Sanction, now_ms: u64) -> bool {
@@ -47,7 +48,7 @@ pub(super) fn in_group(
     group: &Group,
     user: UserId,
     ban: bool,
-) -> Result<Option<Sanction>, Unreadable> {
+) -> Result<Option<GroupSanction>, Unreadable> {
     if group.sanctions == 0 {
         return Ok(None);
     }
@@ -56,7 +57,42 @@ pub(super) fn in_group(
     else {
         return Ok(None);
     };
-    Ok(mask(&masks::of(rows), &mut row)?.then_some(row.sanction))
+    Ok(mask(&masks::of(rows), &mut row)?.then_some(row))
+}
+
+/// Refuses a user's change of a ban or a mute that the backend has set in a group, as long as it holds.
+pub(crate) fn check_not_of_backend(
+    rows: &impl Values,
+    group: &Group,
+    user: UserId,
+    ban: bool,
+    now_ms: u64,
+) -> Stepped<()> {
+    if in_group(rows, group, user, ban)?
+        .is_some_and(|it| it.by_server && holds(&it.sanction, now_ms))
+    {
+        return refuse(
+            Code::NotAllowed,
+            "the app's backend has set this ban or mute, and only it may change that",
+        );
+    }
+    Ok(())
+}
+
+/// A user's ban and mute in the app, which may have ended. `owner` is the default if the name has no account.
+pub(crate) fn in_app(user: UserId, owner: &Profile, erased: &Erased) -> [Option<Sanction>; 2] {
+    [
+        (&owner.ban, erased.ban, true),
+        (&owner.mute, erased.mute, false),
+    ]
+    .map(|(own, kept, ban)| {
+        let kept = kept.map(|it| Sanction {
+            user: user.0,
+            name: String::from_utf8_lossy(&owner.name).into_owned(),
+            ..it.to_sanction(ban)
+        });
+        own.as_deref().cloned().or(kept)
+    })
 }
 
 /// Refuses a message, an edit, a reaction or speech of a member who is muted in the group.
@@ -67,22 +103,29 @@ pub(super) fn check_not_muted(
     now_ms: u64,
 ) -> Stepped<()> {
     Ok(check(
-        in_group(rows, group, user, false)?.as_ref(),
+        in_group(rows, group, user, false)?
+            .as_ref()
+            .map(|it| &it.sanction),
         "this group",
         now_ms,
     )?)
 }
 
-/// Removes the name and the reason if the user was erased since. Returns false in that case.
+/// Removes the name and the reason if the user was erased since. Returns false if that has ended the sanction, as
+/// an erasure before feature level 7 does.
 pub(crate) fn mask(
     masks: &Masks<'_, impl Values>,
     row: &mut GroupSanction,
 ) -> Result<bool, Unreadable> {
-    let is_current = masks.erased(UserId(row.sanction.user))?.erasure == row.erasure;
+    let erased = masks.erased(UserId(row.sanction.user))?;
+    let is_current = erased.erasure == row.erasure;
     if !is_current {
         (row.sanction.name, row.sanction.reason) = (String::new(), String::new());
     }
-    Ok(is_current)
+    Ok(is_current
+        || erased
+            .keeps_sanctions_from
+            .is_some_and(|it| it <= row.erasure))
 }
 
 /// Removes what an erased author or reporter has contributed to a report.

@@ -177,6 +177,18 @@ pub enum Feature {
     /// Signals, the reads for support, apps as tenants, files that end with their messages, removed reactions without
     /// their text, and any UUID as a backend's key.
     Backend,
+    /// A device records its tokens, and its revocation refuses them.
+    DeviceTokens,
+    /// A group records whom somebody else has removed.
+    Removals,
+    /// A cursor that a data loss has made meaningless gets GAP.
+    LostCursors,
+    /// A group's home names the recipients of a signal.
+    SignalRecipients,
+    /// One read counts the unread messages and mentions of a whole inbox.
+    UnreadCounts,
+    /// Only the first step of a group's deletion can begin it, and that step has the idempotency key.
+    KeyedDeletion,
 }
 
 impl Feature {
@@ -234,6 +246,12 @@ impl Feature {
             | Self::SelfJoin
             | Self::SplitChecks
             | Self::TotalRetention => Level(6),
+            Self::DeviceTokens
+            | Self::KeyedDeletion
+            | Self::LostCursors
+            | Self::Removals
+            | Self::SignalRecipients
+            | Self::UnreadCounts => Level(7),
         }
     }
 

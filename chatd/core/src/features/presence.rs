@@ -15,6 +15,8 @@ pub(crate) mod request;
 mod rows;
 pub(crate) mod signals;
 mod subscriptions;
+#[cfg(test)]
+mod tests;
 pub(crate) mod tracker;
 pub(crate) mod typing;
 pub(crate) mod watchers;

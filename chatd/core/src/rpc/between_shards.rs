@@ -85,6 +85,8 @@ pub enum ShardPayload {
     },
     /// A backend's signal in a group, from its home.
     Signal(frame::Signal),
+    /// The same, with the members in the destination who get it.
+    SignalTo(frame::Signal, Vec<UserId>),
     /// A channel's head, from its home.
     ChannelHead(ChannelHead),
     /// Asks a home for the heads of channels, unless they are at these sequence numbers.

@@ -169,6 +169,7 @@ impl ToNode {
                 | ShardPayload::SplitThrottle
                 | ShardPayload::Size(_)
                 | ShardPayload::Share(..) => 10,
+                ShardPayload::SignalTo(..) => 11,
             },
             Self::Session(_, message) => match message {
                 ToSession::Attached(_)

@@ -421,7 +421,7 @@ impl Request {
                 ForSession,
                 cost::commit(0),
             )
-            .needs(attach.has_details().then_some(Feature::Accounts)),
+            .needs(attach.feature()),
             Self::Detach { session, user }
             | Self::Ack { session, user, .. }
             | Self::Mark { session, user, .. }

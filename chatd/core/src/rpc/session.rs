@@ -16,6 +16,8 @@ use super::verdict::Verdict;
 use super::voice::Audio;
 use crate::access::visible::VisibleEvents;
 use crate::base::level::{Feature, Level};
+use crate::schema::command::accounts::{Account, AccountChange, UseToken};
+use crate::schema::rows::account::Token;
 
 /// The authenticated identity of a session, from its token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub struct Identity {
     pub expires_ms: u64,
     /// The token's `iat` claim in ms since 1970, if it has one.
     pub issued_ms: Option<u64>,
+    /// A hash of the token. It is 0 if the token names its device, or if anybody can make such a token.
+    pub token_digest: u64,
 }
 
 impl Identity {
@@ -45,7 +49,27 @@ impl Identity {
             device: None,
             expires_ms: u64::MAX,
             issued_ms: None,
+            token_digest: 0,
         }
+    }
+
+    /// The token, if the revocation of its device has to refuse it.
+    pub(crate) fn token(&self) -> Option<Token> {
+        (self.token_digest != 0).then_some(Token {
+            expires_ms: self.expires_ms,
+            digest: self.token_digest,
+        })
+    }
+
+    /// The command that records the token as one of this device's.
+    pub(crate) fn record_token(&self, device: DeviceId) -> Option<Account> {
+        let (device, token) = (device.0, self.token()?);
+        Some(Account {
+            app: self.app.clone(),
+            user: self.user.0,
+            name: String::new(),
+            change: Some(AccountChange::UseToken(UseToken { device, token })),
+        })
     }
 }
 
@@ -86,9 +110,15 @@ pub struct Attach {
 }
 
 impl Attach {
-    /// Whether it has fields that peer protocol 6 lacks.
-    pub(crate) const fn has_details(&self) -> bool {
-        self.identity.issued_ms.is_some() || !self.device_name.is_empty()
+    /// The newest feature whose fields it has, if peer protocol 6 lacks any of them.
+    pub(crate) const fn feature(&self) -> Option<Feature> {
+        if self.identity.token_digest != 0 {
+            Some(Feature::DeviceTokens)
+        } else if self.identity.issued_ms.is_some() || !self.device_name.is_empty() {
+            Some(Feature::Accounts)
+        } else {
+            None
+        }
     }
 }
 
@@ -283,7 +313,7 @@ pub enum Resumed {
     Fresh,
     /// All events after this `inbox_seq` follow.
     From(u64),
-    /// The events below `oldest` are gone, or the generation has changed. Events follow from `head + 1`.
+    /// The events below `oldest` are gone, or the cursor is from another history. Events follow from `head + 1`.
     Gap {
         /// The first event that can still be read.
         oldest: u64,

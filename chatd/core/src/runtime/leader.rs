@@ -63,6 +63,8 @@ use crate::shard::leader::delivery::Delivery;
 pub(crate) struct Leader {
     /// When this replica began to lead.
     pub(super) since_ms: u64,
+    /// The same time in ms since 1970.
+    pub(super) since_unix_ms: u64,
     pub(super) backpressure: Backpressure,
     pub(super) proposals: Proposals,
     pub(super) sessions: SessionState,

@@ -11,12 +11,15 @@ use chat_proto::{
     limits::{Limits, VERSIONS},
 };
 
+use super::exchange::Exchange;
 use super::interface::Output;
 use super::state::{MAX_CREDITS, Session, State};
+use super::work::{Pending, Waiting};
 use crate::access::check_issued;
 use crate::base::level::Feature;
 use crate::base::time::Now;
 use crate::rpc::cost;
+use crate::rpc::request::Request;
 use crate::rpc::session::{Attached, Identity, Resume, Resumed};
 
 /// The size of a resume token: a generation (u32) and 16 bytes of MAC.
@@ -176,13 +179,33 @@ impl Session {
         if let Err(refusal) = check_issued(new.issued_ms, self.progress.tokens_not_before_ms()) {
             return self.refuse(req, refusal, out);
         }
+        let record = new.record_token(self.device);
+        let record = record.filter(|_| self.has(Feature::DeviceTokens));
+        if record.is_some()
+            && let Err(refusal) = self.check_req(req).and(self.check_in_flight_limit())
+        {
+            return self.refuse(req, refusal, out);
+        }
         self.expires_at_ms = expiry(now, &new);
         self.expiry_told = false;
         if let Some(identity) = self.identity.as_mut().map(|it| &mut it.identity) {
             identity.expires_ms = new.expires_ms;
             identity.issued_ms = new.issued_ms;
+            identity.token_digest = new.token_digest;
         }
-        self.write(req, Body::Done(frame::Done {}), out);
+        let Some(account) = record.map(Box::new) else {
+            return self.write(req, Body::Done(frame::Done {}), out);
+        };
+        // The token counts already, so a shard that cannot write does not end the session.
+        let mut ex = Exchange {
+            session: self,
+            now,
+            req,
+            out,
+        };
+        let origin = ex.origin();
+        let to = ex.to_own_shard(Request::Account { origin, account });
+        ex.ask(Pending::new(0, Waiting::Other), to);
     }
 
     /// Records the user's token cutoff, and ends the session if its own token is older.

@@ -282,14 +282,16 @@ impl Session {
         // A position in another generation means nothing in this one.
         let known = |resume: &Resume| [0, attached.generation].contains(&resume.generation);
         let known = place.resume.filter(known);
-        let marks_version = known.map_or(marks_head, |resume| resume.marks_version);
+        let mut marks_version = known.map_or(marks_head, |resume| resume.marks_version);
         // An earlier leader may have delivered more in the meantime.
-        let inbox_seq = known.map_or(inbox_seq, |resume| resume.inbox_seq.max(inbox_seq));
+        let mut inbox_seq = known.map_or(inbox_seq, |resume| resume.inbox_seq.max(inbox_seq));
         if place.first == 0 {
-            place.acked = inbox_seq;
             if let Resumed::Gap { head, .. } = attached.resumed {
+                // The position that the client has claimed may be ahead.
+                (inbox_seq, marks_version) = (head, marks_version.min(marks_head));
                 place.set_gap(head);
             }
+            place.acked = inbox_seq;
         }
         place.first = attached.first;
         place.resume = Some(Resume {

@@ -82,6 +82,8 @@ pub(crate) enum Answer {
         dropped: Option<DeviceId>,
         /// The device was known before this command.
         known: bool,
+        /// When such a device had last attached or acknowledged, in ms since 1970.
+        seen_ms: u64,
         /// The highest message id that this shard has assigned, or that a wrong clock has put into the inbox.
         highest_id: MsgId,
     },

@@ -118,7 +118,7 @@ fn is_typing(to_node: &ToNode) -> bool {
         }
         ToNode::Shard(message) => matches!(
             message.payload,
-            ShardPayload::Typing { .. } | ShardPayload::Signal(_)
+            ShardPayload::Typing { .. } | ShardPayload::Signal(_) | ShardPayload::SignalTo(..)
         ),
         _ => false,
     }

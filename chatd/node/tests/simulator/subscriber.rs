@@ -220,6 +220,7 @@ impl Subscriber {
                             device: None,
                             expires_ms: u64::MAX,
                             issued_ms: Some(issued_ms),
+                            token_digest: 0,
                         })))
                     }
                     Output::Media { .. } | Output::Hook(_) => {

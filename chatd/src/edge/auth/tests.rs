@@ -126,6 +126,30 @@ fn code(result: Result<Identity, Rejection>) -> Code {
 }
 
 #[test]
+fn a_token_has_one_digest_whatever_its_signature_unless_it_names_its_device() {
+    let signer = es256("a");
+    let check = authenticator(set(&[&signer]), true);
+    let digest = |token: &str| check.check(token, NOW).unwrap().token_digest;
+    let with = |name: &str| signer.sign(&claims(|it| drop(it.insert(name.into(), json!(7)))));
+    let (one, other) = (with("jti"), with("jti"));
+    assert_ne!(one, other, "ECDSA signs with a random number");
+    assert_eq!(digest(&one), digest(&format!("Bearer {other}\n")));
+    assert_ne!(digest(&one), digest(&with("iat")));
+    assert_eq!([digest(&with("device")), digest("dev:alice")], [0, 0]);
+}
+
+#[test]
+fn a_time_of_issue_in_milliseconds_counts_as_missing() {
+    let signer = ed25519("a");
+    let check = authenticator(set(&[&signer]), false);
+    for (iat, expected) in [(NOW.unix_ms / 1000, true), (NOW.unix_ms, false)] {
+        let token = signer.sign(&claims(|it| drop(it.insert("iat".into(), json!(iat)))));
+        let identity = check.check(&token, NOW).unwrap();
+        assert_eq!(identity.issued_ms.is_some(), expected);
+    }
+}
+
+#[test]
 fn each_algorithm_of_the_list_is_accepted() {
     for signer in [
         ed25519("a"),

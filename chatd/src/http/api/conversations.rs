@@ -10,7 +10,7 @@ use chat_proto::{
     limits::PAGE,
 };
 use chatd_core::base::level::Feature;
-use chatd_core::rpc::parts::Part;
+use chatd_core::rpc::parts::{ChannelList, Part, SortedPage};
 use chatd_core::rpc::request::{ConversationRead, Read, Request, ToShard};
 use chatd_core::rpc::session::ToSession;
 use chatd_core::session::merge_pages;
@@ -25,7 +25,7 @@ use crate::shards::caller::unexpected;
 use crate::workers::app_json::{Event, Id};
 
 /// The most conversations whose unread messages one request adds up.
-const MAX_COUNTED: usize = 5_000;
+const MAX_COUNTED: u32 = 5_000;
 
 /// The type of a conversation.
 #[derive(Debug, Serialize, ToSchema)]
@@ -69,7 +69,7 @@ pub(super) struct Unread {
     messages: u64,
     /// The conversations that have any.
     conversations: u64,
-    /// It is false if the user has more than the 5,000 newest conversations, which are counted.
+    /// It is false if the user has more than the 5,000 newest conversations, which are counted with all channels.
     complete: bool,
     /// The messages that mention the user, counted up to 100 in each conversation.
     mentions: u64,
@@ -118,20 +118,64 @@ pub(super) async fn count_unread(
     Access(context): Access<MESSAGES_READ>,
 ) -> Result<Json<Unread>, Error> {
     let user = context.user("user", context.name("user")?)?;
-    let mut unread = Unread::default();
-    let mut cursor = Bytes::new();
-    let mut counted = 0;
-    while !unread.complete && counted < MAX_COUNTED {
-        let page = read(&context, user, cursor, PAGE).await?;
-        for conversation in &page.conversations {
-            unread.messages += conversation.unread;
-            unread.mentions += u64::from(conversation.mentions);
-            unread.conversations += u64::from(conversation.unread > 0);
-        }
-        counted += page.conversations.len().max(1);
-        (cursor, unread.complete) = (page.next, !page.more);
+    let caller = &context.api.caller;
+    if caller.check_feature(Feature::UnreadCounts).is_err() {
+        return Ok(Json(count_pages(&context, user).await?));
     }
-    Ok(Json(unread))
+    let count = |_| count_once(&context, user);
+    Ok(Json(caller.under_one_map(count).await?))
+}
+
+impl Unread {
+    fn add(&mut self, conversations: &[frame::Conversation]) {
+        for conversation in conversations {
+            self.messages += conversation.unread;
+            self.mentions += u64::from(conversation.mentions);
+            self.conversations += u64::from(conversation.unread > 0);
+        }
+    }
+}
+
+/// Counts the inbox in one read, and each channel once.
+async fn count_once(context: &Context, user: UserId) -> Result<Unread, Refusal> {
+    let counts = Read::UnreadCounts { limit: MAX_COUNTED };
+    let (inbox, Some(mut channels)) = read_inbox(context, user, counts).await? else {
+        return Err(unexpected());
+    };
+    let mut unread = Unread {
+        complete: !inbox.page.more,
+        ..Unread::default()
+    };
+    unread.add(&inbox.page.conversations);
+    let mut more = true;
+    while more {
+        more = false;
+        // A cursor would skip a channel that gets a message meanwhile.
+        for SortedPage { page, .. } in read_homes(context, user, &channels).await? {
+            unread.add(&page.conversations);
+            let is_counted = |id| page.conversations.iter().any(|it| it.conversation == id);
+            channels.channels.retain(|(group, _)| !is_counted(group.0));
+            more |= page.more;
+        }
+    }
+    Ok(unread)
+}
+
+/// Adds up the pages of the list, for a cluster below feature level 7. A new event can move a conversation past the
+/// cursor, so the sum is then not complete.
+async fn count_pages(context: &Context, user: UserId) -> Result<Unread, Refusal> {
+    let (mut unread, mut cursor, mut first_head) = (Unread::default(), Bytes::new(), None);
+    for _ in 0..MAX_COUNTED / PAGE {
+        let page = read(context, user, cursor, PAGE).await?;
+        unread.add(&page.conversations);
+        let is_unchanged = *first_head.get_or_insert(page.inbox_head) == page.inbox_head;
+        if !page.more {
+            unread.complete = is_unchanged;
+            break;
+        }
+        cursor = page.next;
+    }
+    Ok(unread)
 }
 
 /// Reads the conversation in the request's path as the user in that path.
@@ -180,26 +224,49 @@ async fn read_once(
     cursor: &Bytes,
     limit: u32,
 ) -> Result<frame::ConversationsPage, Refusal> {
+    let cursor = cursor.clone();
+    let (inbox, channels) =
+        read_inbox(context, user, Read::Conversations { cursor, limit }).await?;
+    let Some(channels) = channels else {
+        return Ok(inbox.page);
+    };
+    let mut pages = vec![inbox];
+    pages.extend(read_homes(context, user, &channels).await?);
+    Ok(merge_pages(pages, limit as usize, Encoding::Proto))
+}
+
+/// The inbox's entries, with the query for the homes of the user's channels unless the page is complete.
+async fn read_inbox(
+    context: &Context,
+    user: UserId,
+    read: Read,
+) -> Result<(SortedPage, Option<ChannelList>), Refusal> {
     let caller = &context.api.caller;
-    let map = context.api.caller.shards.map();
-    let answer = caller.request(|origin| {
-        let read = Read::Conversations {
-            cursor: cursor.clone(),
-            limit,
-        };
-        Ok(ToShard::read_inbox(&map, origin, user, read))
-    });
-    let (page, channels) = match answer.await? {
+    let map = caller.shards.map();
+    let answer = caller.request(|origin| Ok(ToShard::read_inbox(&map, origin, user, read.clone())));
+    match answer.await? {
         ToSession::Answer {
             body: Body::ConversationsPage(page),
             ..
-        } => return Ok(page),
+        } => {
+            let orders = Vec::new();
+            Ok((SortedPage { page, orders }, None))
+        }
         ToSession::Part { part, .. } => match *part {
-            Part::Inbox { page, channels } => (page, channels),
-            _ => return Err(unexpected()),
+            Part::Inbox { page, channels } => Ok((page, Some(channels))),
+            _ => Err(unexpected()),
         },
-        _ => return Err(unexpected()),
-    };
+        _ => Err(unexpected()),
+    }
+}
+
+async fn read_homes(
+    context: &Context,
+    user: UserId,
+    channels: &ChannelList,
+) -> Result<Vec<SortedPage>, Refusal> {
+    let caller = &context.api.caller;
+    let map = caller.shards.map();
     let epoch = map.epoch;
     let homes = channels.by_home(&map).into_iter().map(|(shard, read)| {
         caller.request(move |origin| {
@@ -217,7 +284,7 @@ async fn read_once(
             })
         })
     });
-    let mut pages = vec![page];
+    let mut pages = Vec::new();
     for answer in try_join_all(homes.collect::<Vec<_>>()).await? {
         if let ToSession::Part { part, .. } = answer
             && let Part::Channels(page) = *part
@@ -225,5 +292,5 @@ async fn read_once(
             pages.push(page);
         }
     }
-    Ok(merge_pages(pages, limit as usize, Encoding::Proto))
+    Ok(pages)
 }

@@ -51,6 +51,10 @@ pub(super) struct Receipt {
     /// The user's id. The server does not keep the name.
     user: Id,
     messages: bool,
+    /// It is present if the name had no account, so that only imported messages can have been erased. Check its spelling.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    no_account_found: bool,
     stage: Stage,
     requested_ms: u64,
     /// When the data must have left the disks of the nodes.
@@ -85,6 +89,7 @@ pub(super) async fn erase_user(
         messages,
         requested_ms,
         deadline_ms: requested_ms + eraser.deadline_ms(),
+        key: context.key_digest(),
         ..Erasure::default()
     };
     let id = eraser.request(&new).await?.id;
@@ -169,6 +174,7 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
             id: Id(erasure.id),
             user: Id(erasure.user),
             messages: erasure.messages,
+            no_account_found: erasure.is_unknown,
             stage,
             requested_ms: erasure.requested_ms,
             deadline_ms: erasure.deadline_ms,

@@ -222,25 +222,47 @@ pub(super) async fn delete_group(
     caller.check_feature(Feature::Moderation)?;
     let map = caller.shards.map();
     let actor = context.actor(SERVER_NAME, &map);
+    let is_keyed = caller.check_feature(Feature::KeyedDeletion).is_ok();
+    let mut key = Some(context.operation_id()?).filter(|_| is_keyed);
+    let mut is_first = true;
     loop {
-        let first = GroupRead::Members {
+        let next = GroupRead::Members {
             cursor: Bytes::new(),
             limit: STEP,
         };
-        let Body::MembersPage(page) = read(&context, first).await? else {
-            return Err(unexpected().into());
+        let members = match read_of(&context, group, next).await {
+            Ok(Body::MembersPage(page)) => page.members,
+            Ok(_) => return Err(unexpected().into()),
+            // The step finds out whether this request has deleted the group.
+            Err(refusal)
+                if refusal.code == Code::NotFound && ConversationId(group).group().is_some() =>
+            {
+                Vec::new()
+            }
+            Err(refusal) => return Err(refusal.into()),
         };
         let remove = frame::GroupRemove {
-            op_id: input::new_op_id(),
+            op_id: key.take().map_or_else(input::new_op_id, id_bytes),
             group,
-            members: page.members.iter().map(|it| it.user).collect(),
+            members: members.iter().map(|it| it.user).collect(),
         };
         let salt = rand::random();
-        let removed = caller.frame(|origin| actor.delete_group(&remove, origin, salt));
+        let step = caller.frame(|origin| {
+            if is_keyed && !is_first {
+                actor.continue_deletion(&remove, origin, salt)
+            } else {
+                actor.delete_group(&remove, origin, salt)
+            }
+        });
+        let left = match step.await {
+            Err(refusal) if refusal.code == Code::NotFound && !is_first => 0,
+            answer => group_of(answer?)?.members,
+        };
         // An empty page leaves only members whom their erasure is about to remove.
-        if group_of(removed.await?)?.members == 0 || page.members.is_empty() {
+        if left == 0 || members.is_empty() {
             return Ok(StatusCode::NO_CONTENT);
         }
+        is_first = false;
     }
 }
 

@@ -221,6 +221,14 @@ impl Context {
         Ok((limit, MsgId(before.unwrap_or(0))))
     }
 
+    /// A hash of the request's idempotency key, or 0 without one.
+    pub(super) fn key_digest(&self) -> u64 {
+        self.idempotency_key.as_ref().map_or(0, |key| {
+            let hash = blake3::hash(key.as_bytes());
+            u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+        })
+    }
+
     /// The request's idempotency key, or a new one.
     pub(super) fn operation_id(&self) -> Result<ClientId, Error> {
         let Some(key) = &self.idempotency_key else {

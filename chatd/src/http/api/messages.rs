@@ -15,6 +15,7 @@ use chatd_core::rpc::page::HistoryFrom;
 use chatd_core::rpc::parts::Part;
 use chatd_core::rpc::request::{GroupRead, Read, Request, ToShard};
 use chatd_core::rpc::session::ToSession;
+use chatd_core::schema::rows::moderation::ReportId;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -22,9 +23,11 @@ use utoipa::ToSchema;
 use super::access::{Access, MESSAGES_READ, MESSAGES_WRITE};
 use super::error::Error;
 use super::input::{self, BATCH_CONCURRENCY, Context, ItemResult, Page, PageQuery, id_bytes};
+use super::reports;
 use crate::base::clock;
 use crate::shards::caller::{Caller, unexpected};
 use crate::workers::app_json::{Content, Event, Id};
+use crate::workers::erasure::SERVER_NAME;
 
 /// Where a message goes. It has exactly one of these fields.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -236,19 +239,44 @@ pub(super) async fn edit_message(
 }
 
 /// Deletes a message for everyone, in the name of the user. That is either user of a direct conversation, and
-/// anybody in a group.
+/// anybody in a group. A user who has reported the message is not named.
 #[utoipa::path(delete, path = "/users/{user}/conversations/{conversation}/messages/{message}", tag = "moderation",
     security(("key" = ["messages:write"])), responses((status = NO_CONTENT, description = "The deletion is durable.")))]
 pub(super) async fn delete_message(
     Access(context): Access<MESSAGES_WRITE>,
 ) -> Result<StatusCode, Error> {
-    let delete = frame::Delete {
-        op_id: id_bytes(context.operation_id()?),
-        conversation: context.id("conversation")?,
+    let named = context.name("user")?;
+    let id = ReportId {
         msg_id: context.id("message")?.cast_signed(),
-        for_everyone: true,
+        reporter: context.user("user", named)?.0,
+        conversation: context.id("conversation")?,
     };
-    operate(&context, Body::Delete(delete)).await
+    let op_id = id_bytes(context.operation_id()?);
+    let report = reports::find_by_id(&context, id).await?;
+    let (name, conversation) = match report.as_ref().map(|it| &*it.report.author_name) {
+        Some(_) if ConversationId(id.conversation).group().is_some() => {
+            (SERVER_NAME, id.conversation)
+        }
+        // An erased author gets no event.
+        Some(author) if !author.is_empty() => (author, id.reporter),
+        _ => (named, id.conversation),
+    };
+    let delete = |conversation| {
+        Body::Delete(frame::Delete {
+            op_id: op_id.clone(),
+            conversation,
+            msg_id: id.msg_id,
+            for_everyone: true,
+        })
+    };
+    match commit_operation(&context, name, None, &delete(conversation), |to| to).await {
+        // The author was erased before the report.
+        Err(refusal) if refusal.code == Code::NotFound && conversation != id.conversation => {
+            commit_operation(&context, named, None, &delete(id.conversation), |to| to).await?;
+        }
+        deleted => deleted?,
+    }
+    Ok(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn operate(context: &Context, frame: Body) -> Result<StatusCode, Error> {

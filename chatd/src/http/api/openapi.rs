@@ -81,7 +81,7 @@ pub(super) fn complete(generated: &openapi::OpenApi) -> Value {
             );
             if method != "get"
                 && !path.contains("/import/")
-                && ["/groups", "/messages", "/pins"]
+                && ["/groups", "/messages", "/pins", "/erasures"]
                     .iter()
                     .any(|it| path.contains(it))
             {

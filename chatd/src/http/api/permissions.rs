@@ -26,9 +26,10 @@ pub(super) struct AppPermissions {
     /// Write to a user with whom they have no direct conversation yet.
     #[schema(nullable = false)]
     start_direct: Option<bool>,
-    /// Create groups, including encrypted conversations.
+    /// Create groups, including encrypted conversations. It follows `start_direct` until it is set.
     #[schema(nullable = false)]
     create_groups: Option<bool>,
+    /// Create channels. It follows `create_groups` until it is set.
     #[schema(nullable = false)]
     create_channels: Option<bool>,
     /// Upload files.

@@ -152,16 +152,24 @@ pub(super) async fn get_report(
 
 /// The unresolved report in the path.
 pub(super) async fn find(context: &Context) -> Result<ShownReport, Error> {
-    let id = named(context)?;
-    let at_home = |pinned: Caller| read(context, pinned.map().shard_of(id.home()), id, 1);
-    let found = context.api.caller.under_one_map(at_home).await?.items.pop();
+    let found = find_by_id(context, named(context)?).await?;
     let missing = || {
         Refusal::new(
             Code::NotFound,
             "this app has no such report, or it is resolved",
         )
     };
-    Ok(found.filter(|it| it.report.id == id).ok_or_else(missing)?)
+    Ok(found.ok_or_else(missing)?)
+}
+
+/// The report with this id, unless it is resolved.
+pub(super) async fn find_by_id(
+    context: &Context,
+    id: ReportId,
+) -> Result<Option<ShownReport>, Error> {
+    let at_home = |pinned: Caller| read(context, pinned.map().shard_of(id.home()), id, 1);
+    let found = context.api.caller.under_one_map(at_home).await?.items.pop();
+    Ok(found.filter(|it| it.report.id == id))
 }
 
 /// Resolves a report, which deletes it with its copy of the message.

@@ -85,7 +85,7 @@ pub(super) struct TokenRequest {
     /// For how long the token is valid. The default is one hour.
     #[schema(minimum = 1, maximum = 2592000)]
     ttl_seconds: Option<u32>,
-    /// Binds the token to one device, so that revoking the device also revokes the token.
+    /// Binds the token to one device, so that no other device can use it.
     device: Option<Id>,
 }
 
@@ -209,7 +209,7 @@ pub(super) async fn revoke_tokens(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Revokes a device and closes its connection.
+/// Revokes a device with the tokens that it has used, and closes its connection.
 #[utoipa::path(delete, path = "/users/{user}/devices/{device}", tag = "tokens", security(("key" = ["tokens:write"])),
     responses((status = NO_CONTENT, description = "The device is revoked.")))]
 pub(super) async fn revoke_device(

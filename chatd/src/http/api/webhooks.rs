@@ -225,10 +225,9 @@ pub(super) async fn put_webhook(
             return Err(Error::invalid(invalid));
         }
     };
-    let fails_closed = match update.fail_closed {
-        None if has(EventKind::BeforeSend) => default_fails_closed(&context).await?,
-        given => given.unwrap_or_default(),
-    };
+    let keep_fails_closed = update.fail_closed.is_none() && has(EventKind::BeforeSend);
+    let fails_closed = update.fail_closed == Some(true)
+        || keep_fails_closed && default_fails_closed(&context).await?;
     let secret = match &update.secret {
         Some(text) => signature::parse_secret(text).ok_or_else(|| {
             Error::invalid("`secret` must be whsec_ and 24 to 64 bytes in base64")
@@ -254,6 +253,7 @@ pub(super) async fn put_webhook(
         },
         delete: false,
         keep_secret: update.secret.is_none(),
+        keep_fails_closed,
     };
     let endpoint = commit(&context, change).await?.ok_or_else(unexpected)?;
     let secret = Some(signature::show_secret(&endpoint.secret));
@@ -280,6 +280,7 @@ pub(super) async fn delete_webhook(
             endpoint,
             delete: true,
             keep_secret: false,
+            keep_fails_closed: false,
         },
     )
     .await?;
@@ -494,7 +495,8 @@ async fn endpoints(context: &Context) -> Result<Vec<Endpoint>, Error> {
     Ok(subscriptions::of_app(&context.api.caller, app).await?.1)
 }
 
-/// A new hook fails closed, and the one that the path names keeps its choice.
+/// A new hook fails closed, and the one that the path names keeps its choice. From feature level 7 on, shard 0
+/// replaces this value with that of the hook at the commit.
 async fn default_fails_closed(context: &Context) -> Result<bool, Error> {
     let name = context.name("webhook")?;
     let is_this_hook =

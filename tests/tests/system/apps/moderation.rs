@@ -2,6 +2,7 @@
 
 mod copies;
 mod removal;
+mod reporters;
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -160,7 +161,7 @@ async fn a_hook_allows_rejects_and_replaces_messages_in_their_order() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failing_hook_lets_messages_pass_by_default() -> Result<()> {
+async fn a_failing_hook_that_fails_open_lets_messages_pass() -> Result<()> {
     let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let open = Endpoint::deciding(filter);

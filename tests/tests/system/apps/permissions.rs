@@ -72,7 +72,7 @@ async fn a_policy_binds_the_users_of_its_app_on_every_shard_but_not_the_backend(
     let refusal = alice.group_create("team", vec![]).await.unwrap_err();
     ensure!(refusal.code() == Some(Code::NotAllowed), "{refusal}");
     let seen = alice.app_permissions().await?;
-    ensure!(!seen.start_direct && !seen.create_groups && seen.create_channels);
+    ensure!(!seen.start_direct && !seen.create_groups && !seen.create_channels);
 
     apis[2].post("/messages", message("alice", &strangers[0], "hello"));
     send(&alice, Target::name(&strangers[0])).await?;

@@ -8,7 +8,7 @@ mod profile;
 use chat_proto::{
     error::Code,
     frame::{self, Body},
-    ids::UserId,
+    ids::{DeviceId, UserId},
 };
 
 use super::check::check;
@@ -39,6 +39,22 @@ pub(crate) fn apply(shard: &View<'_>, account: &Account, changes: &mut Changes) 
         return refuse(Code::InvalidArgument, "the request changes nothing");
     };
     check(change)?;
+    if let AccountChange::Sanction(change) = change
+        && shard.context.rules.keeps_sanctions_of_erased_users()
+        && let Some(erased) = erasure::load_erased(shard, user)?
+        && !shard.has(&keys::profile(user.key()))?
+    {
+        let page = moderation::apply::sanctions::of_erased_name(
+            shard,
+            &account.app,
+            user,
+            erased,
+            change,
+            changes,
+        );
+        changes.answer(permit, Answer::Account(Box::new(Body::SanctionsPage(page))));
+        return Ok(());
+    }
     let mut answer = Body::Done(frame::Done {});
     if shard.context.rules.has_privacy()
         && (!account.name.is_empty()
@@ -79,7 +95,13 @@ pub(crate) fn apply(shard: &View<'_>, account: &Account, changes: &mut Changes) 
         AccountChange::Sanction(change) => {
             answer = Body::SanctionsPage(moderation::apply::sanctions::in_app(
                 shard, &mut owner, change, changes,
-            ));
+            )?);
+        }
+        AccountChange::UseToken(used) => {
+            let device = DeviceId(used.device);
+            if shard.has(&keys::device(user.key(), device))? {
+                devices::record_token(shard, user, device, used.token, changes)?;
+            }
         }
         AccountChange::Datum(set) => data::set(shard, user, set, changes)?,
         AccountChange::PutKeyPackages(put) => {

@@ -29,6 +29,7 @@ pub fn check(change: &AccountChange) -> Result<(), Refusal> {
         AccountChange::PutKeyPackages(put) => mls::apply::key_packages::check_put(put),
         AccountChange::RevokeDevice(_)
         | AccountChange::ClaimKeyPackages(_)
+        | AccountChange::UseToken(_)
         | AccountChange::TokensNotBefore(_) => Ok(()),
     }
 }

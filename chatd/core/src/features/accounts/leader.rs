@@ -37,7 +37,7 @@ pub(crate) fn changed<S: ShardStore>(
             return sessions.iter().map(|it| (*it, refusal.clone())).collect();
         }
         AccountNotice::Mute(mute) => ToSession::Restriction(Restriction::Mute(mute)),
-        // Only a session knows its current token, because REAUTH does not reach the shard.
+        // Only a session knows its current token, because REAUTH does not attach it again.
         AccountNotice::TokensNotBefore(unix_ms) => ToSession::TokensNotBefore(unix_ms),
         AccountNotice::Datum(entry) => {
             ToSession::Signal(Body::AccountDataPage(frame::AccountDataPage {
@@ -70,8 +70,9 @@ pub(crate) fn attaching<S: ShardStore>(
             .tell(attach.session, ToSession::TokensNotBefore(unix_ms));
     }
     // A session that reattaches may have missed the end of a mute.
-    if owner.mute.is_some() || attach.reattach.is_some() && level.has(Feature::Moderation) {
-        let mute = Restriction::Mute(owner.mute.map(|it| *it));
+    let [_, mute] = access::sanctions::in_app(user, &owner, &erased);
+    if mute.is_some() || attach.reattach.is_some() && level.has(Feature::Moderation) {
+        let mute = Restriction::Mute(mute);
         cx.out.tell(attach.session, ToSession::Restriction(mute));
     }
     Ok(())

@@ -15,6 +15,7 @@ use crate::schema::rows::account::{
     DataHead, Datum, DatumOf, DeviceName, ProfileFields, data_head_key, datum_key,
     datum_version_key, device_name_key, profile_fields_key,
 };
+use crate::schema::rows::erasure::load_erased;
 use crate::schema::rows::family;
 use crate::schema::rows::keys::{self, Device, Profile, Values as _};
 use crate::schema::view::Stepped;
@@ -34,14 +35,21 @@ pub(crate) fn read(store: &impl ReadRows, user: UserId, read: &AccountRead) -> S
             Some(_) => Some(Body::DevicesPage(devices(store, user, *current)?)),
             None => None,
         },
-        AccountRead::Sanctions { app, now_ms } => owner(store, app, user)?.map(|owner| {
-            let all = [owner.ban, owner.mute].into_iter().flatten().map(|it| *it);
-            let sanctions = all.filter(|it| sanctions::holds(it, *now_ms)).collect();
-            Body::SanctionsPage(frame::SanctionsPage {
-                sanctions,
-                ..Default::default()
+        AccountRead::Sanctions { app, now_ms } => {
+            let owner = owner(store, app, user)?;
+            let has_account = owner.is_some();
+            // The caller has the id from a name or a list of this app, so an erased user is one of its own.
+            let erased = load_erased(store, user)?.unwrap_or_default();
+            let all = sanctions::in_app(user, &owner.unwrap_or_default(), &erased);
+            let all = all.into_iter().flatten();
+            let sanctions: Vec<_> = all.filter(|it| sanctions::holds(it, *now_ms)).collect();
+            (has_account || !sanctions.is_empty()).then(|| {
+                Body::SanctionsPage(frame::SanctionsPage {
+                    sanctions,
+                    ..Default::default()
+                })
             })
-        }),
+        }
         AccountRead::Data {
             since_version,
             limit,

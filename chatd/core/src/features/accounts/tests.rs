@@ -2,6 +2,7 @@
 
 mod limits;
 mod read_only;
+mod tokens;
 
 use chat_proto::{
     error::Code,

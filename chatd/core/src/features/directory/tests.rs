@@ -91,9 +91,18 @@ fn an_id_of_the_app_names_one_group_until_that_is_deleted() {
         team.join(team.cid).unwrap();
         team.cid.ask(&mut team.node, leave.clone()).unwrap();
 
+        // The new group does not inherit this removal, so the user joins it below.
+        team.join(team.cid).unwrap();
+        let removal = Body::GroupRemove(frame::GroupRemove {
+            op_id: team.node.op_id(),
+            group: first.group,
+            members: vec![team.cid.id],
+        });
+        ann.ask(&mut team.node, removal).unwrap();
+
         let (limits, map) = (team.node.settings.limits, team.node.settings.map.clone());
         let server = Actor::new("default", "server", &limits, &map, Level::SUPPORTED);
-        let remove = frame::GroupRemove {
+        let mut remove = frame::GroupRemove {
             op_id: team.node.op_id(),
             group: first.group,
             members: vec![ann.id, bob.id, sue.id],
@@ -111,6 +120,14 @@ fn an_id_of_the_app_names_one_group_until_that_is_deleted() {
             ),
             (first.group, false, then_channel, "2")
         );
+        // Neither the repeated deletion nor a late step of it reaches the new group.
+        remove.members = vec![ann.id];
+        team.node
+            .request(|origin| server.delete_group(&remove, origin, [0; 16]))
+            .unwrap();
+        remove.op_id = team.node.op_id();
+        let late = (team.node).request(|origin| server.continue_deletion(&remove, origin, [0; 16]));
+        assert_eq!(late, Err(Code::NotFound));
         let repeated = group_state(team.cid.ask(&mut team.node, leave).unwrap());
         assert_eq!((repeated.duplicate, &*repeated.custom), (true, ""));
         let offline = User::attach(&mut team.node, "sue", 2);

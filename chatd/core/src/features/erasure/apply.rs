@@ -12,7 +12,7 @@ use chat_proto::{
     limits::AFTER_AHEAD_MS,
 };
 
-use crate::features::blocks;
+use crate::features::{blocks, moderation};
 use crate::replication::store::Key;
 use crate::rpc::service::Reply;
 use crate::rpc::service::erasure::Found;
@@ -87,7 +87,7 @@ fn close(shard: &View<'_>, erasure: &Erasure, changes: &mut Changes) -> Stepped<
     if !old.is_closed {
         compaction::count_closed_users(shard, 1, changes)?;
     }
-    let new = Erased {
+    let mut new = Erased {
         erasure: erasure.id,
         is_closed: true,
         is_vacant: false,
@@ -96,6 +96,10 @@ fn close(shard: &View<'_>, erasure: &Erasure, changes: &mut Changes) -> Stepped<
         erasures: old.erasures + u32::from(shard.context.rules.has_self_join_and_direct_groups()),
         ..old
     };
+    if shard.context.rules.keeps_sanctions_of_erased_users() {
+        new.keeps_sanctions_from.get_or_insert(old.erasure);
+        moderation::apply::sanctions::keep(shard, user, &mut new, changes)?;
+    }
     changes.put(erased_key(user.key()), &new);
     let mut state = erasure::load_state(shard)?;
     state.has_erasures = true;

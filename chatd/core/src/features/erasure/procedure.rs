@@ -137,23 +137,32 @@ pub async fn ask(cluster: &impl Cluster, query: Query) -> Result<Found, Refusal>
 ///
 /// # Errors
 /// NOT_FOUND if the user has no inbox and the messages are to stay, or a shard's refusal.
-pub async fn request(cluster: &impl Cluster, new: Erasure) -> Result<Erasure, Refusal> {
-    // The author of imported messages needs no inbox, and no row lists such authors.
-    if new.id == 0 && !new.messages {
-        let user = Query::User {
-            user: UserId(new.user),
-        };
-        let is_known = |found: Found| found.has_inbox || found.erased.is_some();
-        if !is_known(ask(cluster, user).await?) {
-            // The user's first addition to a group may still be in an outbox.
-            drain(cluster).await?;
-            if !is_known(ask(cluster, user).await?) {
-                return Err(Refusal::new(Code::NotFound, "no such user here"));
-            }
+pub async fn request(cluster: &impl Cluster, mut new: Erasure) -> Result<Erasure, Refusal> {
+    if new.id == 0 && !is_known(cluster, UserId(new.user)).await? {
+        // The user's first addition to a group may still be in an outbox.
+        drain(cluster).await?;
+        new.is_unknown = !is_known(cluster, UserId(new.user)).await?;
+        // The author of imported messages needs no inbox, and no row lists such authors.
+        if new.is_unknown && !new.messages {
+            return Err(Refusal::new(Code::NotFound, "no such user here"));
         }
     }
     let mut found = at(cluster, SYSTEM, step(EraseStep::Request(new))).await?;
     hide(cluster, found.erasures.pop().unwrap_or_default()).await
+}
+
+/// Whether a user has an inbox, or had one before an erasure.
+async fn is_known(cluster: &impl Cluster, user: UserId) -> Result<bool, Refusal> {
+    let found = ask(cluster, Query::User { user }).await?;
+    let Some(erased) = found.erased.filter(|_| !found.has_inbox) else {
+        return Ok(found.has_inbox);
+    };
+    let last = Query::Erasures {
+        first: erased.erasure,
+        limit: 1,
+    };
+    let last = ask(cluster, last).await?.erasures.pop();
+    Ok(!last.is_some_and(|it| it.id == erased.erasure && it.is_unknown))
 }
 
 /// Closes the user in every shard, unless that is done.

@@ -8,6 +8,7 @@ use chat_proto::{
 
 use super::imported;
 use crate::access::{Reader, Stored, Visible, masks, relations, visible};
+use crate::base::rules::Rules;
 use crate::replication::store::{Range, ReadRows, Unreadable};
 use crate::rpc::service::erasure::{Found, GroupOfUser, OutboxMark, Query};
 use crate::schema::command::erasure::Erasure;
@@ -115,6 +116,11 @@ fn successor(store: &impl ReadRows, group: GroupId, user: UserId) -> Result<u64,
     let row: Group = store.load(&group::group_key(group))?.unwrap_or_default();
     let own = store.load::<Member>(&group::member_key(group, user.key()))?;
     if row.owners != 1 || own.is_none_or(|own| own.role != i32::from(Role::Owner)) {
+        return Ok(0);
+    }
+    let rules = Rules::written_at(current(store)?.unwrap_or_default().level());
+    if row.permissions().manage() == frame::Allowed::Backend && rules.leaves_succession_to_backend()
+    {
         return Ok(0);
     }
     let mut range = keys::all(group.key(), family::MEMBER, &[], MEMBERS_PER_READ);

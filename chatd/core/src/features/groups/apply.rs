@@ -137,7 +137,14 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
             !mls::apply::commit::apply(&operation, op.mls.as_ref(), &mut plan.row, changes)?;
     }
     if let Some((target, change)) = op.members.first().zip(op.sanction.as_ref()) {
-        moderation::apply::sanctions::in_group(shard, &mut plan.row, target, change, changes)?;
+        moderation::apply::sanctions::in_group(
+            shard,
+            &mut plan.row,
+            target,
+            change,
+            op.by_server,
+            changes,
+        )?;
     }
     data::store_data(shard, op, &plan.row, changes)?;
     let state = apply(&found, &attempt, plan, changes)?;
@@ -201,6 +208,7 @@ fn apply(
         if shard.context.rules.records_departures() && !plan.row.channel {
             departures::record_departures(shard, group, head.seq, &plan.left, changes)?;
         }
+        moderation::apply::removals::record(shard, op, &plan.left, msg_id, changes)?;
         let event = GroupMessage {
             group: group.0,
             group_seq: head.seq,

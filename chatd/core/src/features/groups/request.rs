@@ -25,7 +25,7 @@ use crate::session::{check, hook};
 /// The digest of an operation on a group: change (i32) · group (u64) · length (u32)
 /// and name · number of members (u32) and of each its id (u64) and role (i32) · for a new channel
 /// the byte 1 · with permissions the byte 2 and their protobuf · for a join the byte 3 · with a sanction the byte 4
-/// and its protobuf · for a deletion the byte 5 · with data the byte 6 and its protobuf.
+/// and its protobuf · for a deletion, whose members are left out, the byte 5 · with data the byte 6 and its protobuf.
 #[must_use]
 pub fn group_digest(op: &GroupOp) -> u64 {
     let mut hash = blake3::Hasher::new();
@@ -33,8 +33,10 @@ pub fn group_digest(op: &GroupOp) -> u64 {
     hash.update(&op.group.to_be_bytes());
     hash.update(&len32(op.name.len()));
     hash.update(op.name.as_bytes());
-    hash.update(&len32(op.members.len()));
-    for member in &op.members {
+    // A repeated deletion names the members who are left.
+    let members = if op.deletes { &[] } else { &op.members[..] };
+    hash.update(&len32(members.len()));
+    for member in members {
         hash.update(&member.user.to_be_bytes());
         hash.update(&member.role.to_be_bytes());
     }

@@ -231,6 +231,7 @@ fn a_group_takes_an_import_in_order_and_silently_until_it_is_in_use() {
                 endpoint,
                 delete: false,
                 keep_secret: false,
+                keep_fails_closed: false,
             }),
         )
         .unwrap();

@@ -194,9 +194,8 @@ fn entries(
             .transpose()?;
         let (own, peer) = marks[at];
         let mut mentions = 0;
-        if unread[at] > 0 && head.mention_id > own.seen {
-            let seen = Target::new(Log::Inbox(inbox), ids[at], MsgId(own.seen));
-            mentions = mentions::read::unread(store, &seen, user)?;
+        if unread[at] > 0 {
+            mentions = count_mentions(store, user, head, ids[at], own)?;
         }
         entries.push(frame::Conversation {
             mentions,
@@ -226,6 +225,45 @@ pub(crate) fn unread_of(
     let head = read_head(store, user.key())?;
     let reader = Reader::owner(store, user, head.operation_seq)?;
     unread(store, user, &head, &reader, ids, &marks(store, user, ids)?)
+}
+
+/// The entries of those conversations that have unread messages. They have only the id and the counts.
+pub(crate) fn counts_of(
+    store: &impl ReadRows,
+    user: UserId,
+    ids: &[ConversationId],
+) -> Result<Vec<frame::Conversation>, Unreadable> {
+    let head = read_head(store, user.key())?;
+    let reader = Reader::owner(store, user, head.operation_seq)?;
+    let marks = marks(store, user, ids)?;
+    let unread = unread(store, user, &head, &reader, ids, &marks)?;
+    let mut entries = Vec::new();
+    for ((id, (own, _)), unread) in ids.iter().zip(marks).zip(unread) {
+        if unread > 0 {
+            entries.push(frame::Conversation {
+                conversation: id.0,
+                unread,
+                mentions: count_mentions(store, user, &head, *id, own)?,
+                ..frame::Conversation::default()
+            });
+        }
+    }
+    Ok(entries)
+}
+
+/// The messages after the user's own mark that mention the user.
+fn count_mentions(
+    store: &impl ReadRows,
+    user: UserId,
+    head: &Head,
+    id: ConversationId,
+    own: Mark,
+) -> Result<u32, Unreadable> {
+    if head.mention_id <= own.seen {
+        return Ok(0);
+    }
+    let seen = Target::new(Log::Inbox(user.key()), id, MsgId(own.seen));
+    mentions::read::unread(store, &seen, user)
 }
 
 /// The unread messages of each conversation, whose marks are given.

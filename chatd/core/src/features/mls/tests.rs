@@ -236,8 +236,7 @@ fn a_group_refuses_messages_until_a_departed_or_revoked_device_is_removed() {
         |pair, _, bob| drop(pair.world.op(bob, pair.group, Change::Left, &[bob])),
         |pair, ann, bob| drop(pair.world.op(ann, pair.group, Change::Removed, &[bob])),
         |pair, _, bob| revoke(&mut pair.world, bob, 1),
-        // The fourth device evicts the first.
-        |pair, _, bob| (2..=4).for_each(|device| drop(pair.world.attach(bob, device, None))),
+        |pair, _, bob| pair.world.evict_first_device(bob),
     ];
     for depart in departures {
         let mut pair = Pair::new();

@@ -1,4 +1,5 @@
 //! Applies the commands of moderation.
 
+pub(crate) mod removals;
 pub(crate) mod reports;
 pub(crate) mod sanctions;

@@ -2,6 +2,7 @@
 
 mod extras;
 mod limits;
+mod removals;
 mod texts;
 
 use chat_proto::{
@@ -408,6 +409,7 @@ fn messages_leave_the_hook_in_their_order_and_retries_get_their_first_answer() {
                 endpoint,
                 delete: false,
                 keep_secret: false,
+                keep_fails_closed: false,
             }),
         )
         .unwrap();

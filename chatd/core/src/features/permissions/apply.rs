@@ -7,6 +7,7 @@ use chat_proto::{
 };
 
 use crate::access::GroupAccess;
+use crate::base::rules::Rules;
 use crate::rpc::service::Reply;
 use crate::schema::command::outbox::Effect;
 use crate::schema::command::permissions::{PolicyChange, home_of};
@@ -37,13 +38,15 @@ pub(crate) fn change(
         suspended: new.suspended.or(kept.suspended),
         ..new
     });
+    let (denied, explicit) = change_rights(shard, &old, change);
     let webhooks = [old.webhooks, change.webhooks.clone()]
         .into_iter()
         .flatten();
     let policy = Policy {
         limits: limits.or(old.limits),
         webhooks: webhooks.max_by_key(|it| it.revision),
-        denied: old.denied & !change.allow | change.deny,
+        denied,
+        explicit,
         // The clock keeps a change newer than one that this shard has lost and other shards kept.
         version: (old.version + 1).max(shard.context.ts_ms),
         ..old
@@ -66,6 +69,37 @@ pub(crate) fn change(
     outboxes.finish(changes);
     changes.reply(Reply::Policy(policy));
     Ok(())
+}
+
+/// The policy's `denied` and `explicit` after a change. A user who may not start a conversation of one kind must not
+/// reach strangers through the next.
+fn change_rights(shard: &View<'_>, old: &Policy, change: &PolicyChange) -> (u32, Option<u32>) {
+    let (mut denied, mut changed) = (
+        old.denied & !change.allow | change.deny,
+        change.allow | change.deny,
+    );
+    if changed == 0 || !shard.context.rules.derives_unset_rights() {
+        return (denied, old.explicit);
+    }
+    let [direct, groups, channels] = [
+        Right::StartDirect,
+        Right::CreateGroups,
+        Right::CreateChannels,
+    ]
+    .map(Right::bit);
+    // Below feature level 7, only the backend can have denied a right.
+    let explicit = (old.explicit.unwrap_or(old.denied) | changed) & (groups | channels);
+    for (source, derived) in [(direct, groups), (groups, channels)] {
+        if changed & source != 0 && explicit & derived == 0 {
+            denied = if denied & source == 0 {
+                denied & !derived
+            } else {
+                denied | derived
+            };
+            changed |= derived;
+        }
+    }
+    (denied, Some(explicit))
 }
 
 /// Stores this shard's copy of a policy, unless it has a newer one.
@@ -112,7 +146,12 @@ pub(crate) fn store(shard: &View<'_>, policy: &Policy, changes: &mut Changes) ->
 }
 
 /// Changes the permissions in a group's row.
-pub(crate) fn configure(row: &mut Group, change: GroupPermissions, by_server: bool) -> Stepped<()> {
+pub(crate) fn configure(
+    rules: Rules,
+    row: &mut Group,
+    change: GroupPermissions,
+    by_server: bool,
+) -> Stepped<()> {
     if change.manage() == Allowed::Backend && !by_server {
         let own = "only the app's backend can take the management of a group from its owners";
         return refuse(Code::NotAllowed, own);
@@ -123,7 +162,28 @@ pub(crate) fn configure(row: &mut Group, change: GroupPermissions, by_server: bo
             "an encrypted group cannot be open or share earlier messages, because only its members have the keys",
         );
     }
+    if rules.protects_reserved_permissions() {
+        reserve(row, &change, by_server)?;
+    }
     row.permissions = permissions::apply_change(row.permissions(), change);
+    Ok(())
+}
+
+/// Records which permissions the backend has reserved for itself, and refuses a user's change of them.
+fn reserve(row: &mut Group, change: &GroupPermissions, by_server: bool) -> Stepped<()> {
+    for (at, allowed) in permissions::roles(change).into_iter().enumerate() {
+        let (bit, is_backend) = (1 << at, allowed == i32::from(Allowed::Backend));
+        if by_server && is_backend {
+            row.reserved |= bit;
+        } else if allowed != 0 && !is_backend && row.reserved & bit != 0 {
+            if !by_server {
+                let own =
+                    "the app's backend has reserved this permission, and only it may change that";
+                return refuse(Code::NotAllowed, own);
+            }
+            row.reserved &= !bit;
+        }
+    }
     Ok(())
 }
 

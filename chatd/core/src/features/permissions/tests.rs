@@ -7,6 +7,7 @@ use chat_proto::{
     ids::GroupId,
 };
 
+use crate::base::rules::Rules;
 use crate::replication::store::Write;
 use crate::rpc::service::Call;
 use crate::runtime::fixtures::simulated::Node;
@@ -362,7 +363,7 @@ fn an_app_reserves_creations_and_profile_fields_for_its_backend() {
         })
     };
     ann.ask(node, profile("Ann", "basic")).unwrap();
-    set_policy(node, 0, Right::CreateGroups.bit());
+    set_policy(node, Right::CreateChannels.bit(), Right::CreateGroups.bit());
     set_policy(node, 0, Right::SetCustom.bit());
     let Ok(Body::AppPermissions(shown)) =
         ann.ask(node, Body::Permissions(frame::PermissionsGet {}))
@@ -452,8 +453,8 @@ fn a_policy_reaches_all_shards_in_the_same_millisecond_and_after_its_home_has_lo
     let (key, value) = (policy_key(app), None);
     world.write(world.home(home_of(app)), vec![Write { key, value }]);
     world.ts_ms += 10;
-    deny(world, Right::CreateGroups);
-    assert_eq!(denied(world), [Right::CreateGroups.bit(); 4]);
+    deny(world, Right::CreateChannels);
+    assert_eq!(denied(world), [Right::CreateChannels.bit(); 4]);
 }
 
 #[test]
@@ -525,5 +526,53 @@ fn an_encrypted_group_is_neither_open_nor_shares_earlier_messages() {
     for permissions in [open(false), earlier] {
         let op = configuration(world, group, permissions);
         assert_eq!(refused(&world.commit_op(&op)), Code::Unsupported);
+    }
+}
+
+#[test]
+fn the_rights_to_create_groups_and_channels_follow_until_they_are_set() {
+    let [direct, groups, channels] = [
+        Right::StartDirect,
+        Right::CreateGroups,
+        Right::CreateChannels,
+    ]
+    .map(Right::bit);
+    let (all, upload) = (direct | groups | channels, Right::Upload.bit());
+    // Each change has its rules, what it allows and denies, and what is denied afterwards.
+    let histories: [&[(Rules, u32, u32, u32)]; 5] = [
+        &[(Rules::Seven, 0, direct, all), (Rules::Seven, direct, 0, 0)],
+        &[
+            (Rules::Seven, channels, groups, groups),
+            (Rules::Seven, 0, groups, groups),
+        ],
+        &[
+            (Rules::Seven, groups, direct, direct),
+            (Rules::Seven, 0, groups, all),
+        ],
+        &[
+            (Rules::Six, 0, groups | channels, groups | channels),
+            (Rules::Seven, groups, 0, channels),
+        ],
+        &[
+            (Rules::Six, 0, groups, groups),
+            (Rules::Seven, 0, upload, groups | upload),
+            (Rules::Seven, upload, groups, groups | channels),
+        ],
+    ];
+    for history in histories {
+        let (mut world, app) = (World::new(1), Subscription::hash_of("default"));
+        let home = world.home(home_of(app));
+        for &(rules, allow, deny, denied) in history {
+            world.rules = rules;
+            let change = PolicyChange {
+                app,
+                allow,
+                deny,
+                ..PolicyChange::default()
+            };
+            world.apply(home, change, &Bytes::new());
+            let policy = load_policy(&world.stores[&home], app).unwrap();
+            assert_eq!(policy.denied, denied, "{history:?}");
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Routes a backend's signal to the sessions of a conversation. It is never stored, and anything beyond a thread's pace
 //! is dropped.
 
+use std::collections::BTreeMap;
+
 use chat_proto::{
     error::Code,
     frame::{self, Body},
@@ -8,11 +10,13 @@ use chat_proto::{
 };
 
 use crate::access::{Actor, Home, InGroup, authorize, relations};
+use crate::base::level::Feature;
 use crate::replication::store::{ShardStore, Unreadable};
 use crate::rpc::between_shards::ShardPayload;
 use crate::rpc::cost;
 use crate::rpc::service::TYPING;
-use crate::schema::rows::group;
+use crate::schema::rows::group::{self, Member};
+use crate::schema::rows::{family, keys};
 use crate::schema::view::{Stepped, refuse};
 use crate::shard::conversation::roster;
 use crate::shard::leader::LeaderContext;
@@ -21,6 +25,8 @@ use crate::shard::leader::LeaderContext;
 const MAX_MEMBERS: usize = 1024;
 /// A group with more members in one shard leaves half of the pace to smaller conversations.
 const FEW_MEMBERS: usize = 16;
+/// Reading so many members at the home takes as much of the pace as showing one signal.
+const ROWS_PER_SIGNAL: usize = 8;
 
 /// Sends a signal from the receiver's shard or the group's home. Returns the number of users whom it is for.
 pub(crate) fn send<S: ShardStore>(
@@ -51,13 +57,66 @@ pub(crate) fn send<S: ShardStore>(
             "channels and encrypted groups take no signals: send a message",
         );
     }
-    for shard in group::member_shards(cx.store, cx.map, of)? {
-        cx.send_to_shard(shard, ShardPayload::Signal(signal.clone()));
+    let shards = group::member_shards(cx.store, cx.map, of)?;
+    if cx.level.has(Feature::SignalRecipients) {
+        let members = access.row.members as usize;
+        if members <= FEW_MEMBERS * shards.len()
+            || cx.out.signals.refill_and_check_half_full(cx.now.mono_ms)
+        {
+            send_to_members(cx, of, members, signal)?;
+        }
+    } else {
+        for shard in shards {
+            cx.send_to_shard(shard, ShardPayload::Signal(signal.clone()));
+        }
     }
     Ok(access.row.members)
 }
 
-/// Takes a signal from a group's home, for its members here.
+/// Names the recipients, because a signal can overtake the removal that changes a shard's roster.
+fn send_to_members<S: ShardStore>(
+    cx: &mut LeaderContext<'_, S>,
+    group: GroupId,
+    members: usize,
+    signal: &frame::Signal,
+) -> Result<(), Unreadable> {
+    if cx.out.signals.passes(cx.now.mono_ms).is_err() {
+        return Ok(());
+    }
+    cx.out
+        .signals
+        .take(cx.now.mono_ms, (members / ROWS_PER_SIGNAL) as u64);
+    let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (key, row) in cx
+        .store
+        .range(&keys::all(group.key(), family::MEMBER, &[], members))?
+    {
+        let user = UserId(keys::decode::<Member>(&key, &row)?.user);
+        by_shard
+            .entry(cx.map.shard_of(user.key()))
+            .or_default()
+            .push(user);
+    }
+    for (shard, mut users) in by_shard {
+        users.truncate(MAX_MEMBERS);
+        cx.send_to_shard(shard, ShardPayload::SignalTo(signal.clone(), users));
+    }
+    Ok(())
+}
+
+/// Takes a signal from a group's home, for the members whom that names.
+pub(crate) fn arrives_for<S: ShardStore>(
+    cx: &mut LeaderContext<'_, S>,
+    signal: &frame::Signal,
+    users: &[UserId],
+) -> Result<(), Unreadable> {
+    if users.len() <= FEW_MEMBERS || cx.out.signals.refill_and_check_half_full(cx.now.mono_ms) {
+        users.iter().try_for_each(|it| show(cx, *it, signal))?;
+    }
+    Ok(())
+}
+
+/// Takes a signal from a home below feature level 7, for the members in this shard's roster.
 pub(crate) fn arrives<S: ShardStore>(
     cx: &mut LeaderContext<'_, S>,
     signal: &frame::Signal,
@@ -69,12 +128,7 @@ pub(crate) fn arrives<S: ShardStore>(
         FEW_MEMBERS + 1
     };
     let members = roster::read_page(cx.store, GroupId(signal.conversation), None, limit)?;
-    if is_ample || members.len() <= FEW_MEMBERS {
-        members
-            .into_iter()
-            .try_for_each(|it| show(cx, it, signal))?;
-    }
-    Ok(())
+    arrives_for(cx, signal, &members)
 }
 
 fn show<S: ShardStore>(

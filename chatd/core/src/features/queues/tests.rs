@@ -52,6 +52,7 @@ fn change(id: u64, app: &str, delete: bool) -> WebhookChange {
         endpoint,
         delete,
         keep_secret: false,
+        keep_fails_closed: false,
     }
 }
 
@@ -477,4 +478,23 @@ fn a_message_that_is_deleted_in_time_causes_no_notification() {
         Vec::from_iter(notified.map(|it| it.event.preview)),
         ["kept"]
     );
+}
+
+#[test]
+fn a_hook_that_is_replaced_keeps_the_failure_mode_that_it_has_at_the_commit() {
+    let mut world = World::new(1);
+    let mut put = |fails_closed, keep_fails_closed| {
+        let mut change = change(QUEUE, "default", false);
+        change.endpoint.events = EventKind::BeforeSend.bit();
+        (change.endpoint.fails_closed, change.keep_fails_closed) =
+            (fails_closed, keep_fails_closed);
+        match apply(&mut world, change) {
+            Some(Answer::Service(Reply::Endpoints { endpoints, .. })) => endpoints[0].fails_closed,
+            other => panic!("no endpoint but {other:?}"),
+        }
+    };
+    assert!(put(true, true));
+    // This request has read the hook before it failed closed.
+    assert!(put(false, true));
+    assert!(!put(false, false));
 }

@@ -1,16 +1,17 @@
 //! Counts the unread messages of an inbox and of channels, without reading any event.
 
+use bytes::Bytes;
 use chat_proto::{
-    frame::UnreadTotal,
+    frame::{ConversationsPage, UnreadTotal},
     ids::{ConversationId, GroupId, MsgId, UserId},
-    limits::CONVERSATIONS_COUNTED,
+    limits::{CONVERSATIONS_COUNTED, PAGE},
 };
 
 use crate::access::Actor;
 use crate::features::channels;
-use crate::features::messages::conversations::unread_of;
+use crate::features::messages::conversations::{counts_of, unread_of};
 use crate::replication::store::{ReadRows, Unreadable};
-use crate::rpc::parts::Part;
+use crate::rpc::parts::{ChannelList, Part, SortedPage};
 use crate::schema::rows::account::{is_muted, is_set};
 use crate::schema::rows::family;
 
@@ -35,6 +36,36 @@ pub(crate) fn count_inbox(rows: &impl ReadRows, user: UserId) -> Result<Part, Un
         total,
         examined,
         channels,
+    })
+}
+
+/// Lists the inbox's unread conversations with nothing but their counts, and names the user's channels.
+pub(crate) fn list_counts(
+    rows: &impl ReadRows,
+    user: UserId,
+    limit: usize,
+) -> Result<Part, Unreadable> {
+    let newest = rows.groups(user.key(), &[family::INCOMING], None, limit + 1)?;
+    let ids: Vec<_> = newest
+        .iter()
+        .take(limit)
+        .map(|it| ConversationId(it.group))
+        .collect();
+    let page = ConversationsPage {
+        conversations: counts_of(rows, user, &ids)?,
+        more: newest.len() > limit,
+        ..ConversationsPage::default()
+    };
+    Ok(Part::Inbox {
+        page: SortedPage {
+            page,
+            orders: Vec::new(),
+        },
+        channels: ChannelList {
+            channels: channels::parts::read_marks(rows, user, &[])?,
+            cursor: Bytes::new(),
+            limit: PAGE,
+        },
     })
 }
 

@@ -167,6 +167,7 @@ codec_enum!(ShardPayload {
     7 = Presences { watcher, presences },
     8 = Typing { sender, conversation, to, on },
     13 = Signal(signal),
+    14 = SignalTo(signal, users),
     9 = Settings(settings),
     10 = FlushWanted,
     214 = AfterCut(number, payload),
@@ -361,7 +362,7 @@ impl<const N: usize> Codec for [u8; N] {
 }
 
 /// An Attach is the last field of its frame. The token's time of issue and the device's name follow
-/// the fields of protocol 6, and take no bytes if both are absent.
+/// the fields of protocol 6, and take no bytes if both are absent. The token's digest follows them, unless it is 0.
 impl Codec for Attach {
     fn put(&self, out: &mut BytesMut) {
         self.session.put(out);
@@ -373,9 +374,12 @@ impl Codec for Attach {
         (self.event_credits, self.foreground).put(out);
         (self.attachment, self.hello_s).put(out);
         self.reattach.put(out);
-        if self.has_details() {
+        if self.feature().is_some() {
             self.identity.issued_ms.put(out);
             self.device_name.put(out);
+        }
+        if self.identity.token_digest != 0 {
+            self.identity.token_digest.put(out);
         }
     }
 
@@ -389,6 +393,7 @@ impl Codec for Attach {
                 device: Codec::take(from)?,
                 expires_ms: Codec::take(from)?,
                 issued_ms: None,
+                token_digest: 0,
             },
             device: Codec::take(from)?,
             resume: Codec::take(from)?,
@@ -402,6 +407,9 @@ impl Codec for Attach {
         };
         if !from.is_empty() {
             (attach.identity.issued_ms, attach.device_name) = Codec::take(from)?;
+        }
+        if !from.is_empty() {
+            attach.identity.token_digest = u64::take(from).filter(|it| *it != 0)?;
         }
         Some(attach)
     }

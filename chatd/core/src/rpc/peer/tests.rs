@@ -44,6 +44,7 @@ fn attach(resume: Option<Resume>) -> Request {
         device: Some(device),
         expires_ms: u64::MAX,
         issued_ms: None,
+        token_digest: 0,
     };
     Request::Attach(Attach {
         session,
@@ -558,6 +559,31 @@ fn an_attach_with_a_time_of_issue_or_a_device_name_needs_protocol_7_unless_it_is
         request.strip_for_protocol_6();
         assert_eq!(request, attach(None));
         assert_eq!(to_node(request).protocol(), 6);
+    }
+}
+
+#[test]
+fn the_digest_of_a_token_and_the_recipients_of_a_signal_need_protocol_11() {
+    let (mut request, shard, epoch) = (attach(None), ShardId(3), 1);
+    if let Request::Attach(attach) = &mut request {
+        attach.identity.token_digest = 5;
+    }
+    let signal = ShardMessage {
+        from: shard,
+        to: shard,
+        epoch,
+        payload: ShardPayload::SignalTo(frame::Signal::default(), vec![UserId(8)]),
+    };
+    let attach = ToShard {
+        shard,
+        epoch,
+        request,
+    };
+    for message in [ToNode::Request(attach), ToNode::Shard(Box::new(signal))] {
+        let mut encoded = BytesMut::new();
+        message.encode(&mut encoded);
+        assert_eq!(message.protocol(), 11);
+        assert_eq!(ToNode::decode(&mut encoded), Ok(Some(message)));
     }
 }
 

@@ -66,6 +66,11 @@ pub enum Read {
     },
     /// UNREAD: the total of unread messages.
     Unread,
+    /// The unread messages and mentions of each conversation, muted or not, for the server API.
+    UnreadCounts {
+        /// The most conversations that are counted, the newest first.
+        limit: u32,
+    },
     /// UNREAD_THREADS: the inbox's part of a page.
     UnreadThreads(ThreadQuery),
     /// Completes a page of unread threads.
@@ -225,6 +230,7 @@ impl Read {
                 (page(limit.saturating_mul(2)), Some(Feature::ChannelLists))
             }
             Self::Unread => (cost::UNREAD, Some(Feature::Lookups)),
+            Self::UnreadCounts { .. } => (cost::UNREAD, Some(Feature::UnreadCounts)),
             Self::UnreadThreads(query) => (page(query.limit), Some(Feature::Lookups)),
             Self::FoundThreads(ref it) => (
                 cost::page(it.count_unchecked(), it.bytes()),
@@ -287,6 +293,7 @@ codec_enum!(Read {
     223 = FoundThreads(found),
     224 = Reactions { conversation, query },
     225 = Channels { cursor, limit },
+    226 = UnreadCounts { limit },
     241 = Permissions { app },
     250 = Search(search),
     251 = Conversation { conversation, read },

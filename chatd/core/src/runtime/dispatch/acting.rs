@@ -154,6 +154,19 @@ impl<'a> Actor<'a> {
         self.to_home(op, origin, salt)
     }
 
+    /// Like `delete_group`, for a later step. It gets NOT_FOUND from a new group with the same id, and needs
+    /// [`Feature::KeyedDeletion`].
+    pub fn continue_deletion(
+        &self,
+        remove: &frame::GroupRemove,
+        origin: Origin,
+        salt: [u8; 16],
+    ) -> Result<ToShard, Refusal> {
+        let mut op = groups::request::deletion(remove, &self.identity)?;
+        op.continues_deletion = true;
+        self.to_home(op, origin, salt)
+    }
+
     /// The request for a group frame. It needs no membership and has the rights of an owner.
     pub fn group_op(
         &self,

@@ -92,6 +92,10 @@ pub(crate) fn read_inbox(
             return accounts::read::read(rows, user, read).map(ReadAnswer::Page);
         }
         Read::Unread => return Ok(ReadAnswer::Part(unread::read::count_inbox(rows, user)?)),
+        Read::UnreadCounts { limit } => {
+            let part = unread::read::list_counts(rows, user, limit as usize)?;
+            return Ok(ReadAnswer::Part(part));
+        }
         Read::UnreadThreads(query) => {
             let part = threads::unread::find_in_inbox(rows, user, query)?;
             return Ok(ReadAnswer::Part(part));

@@ -136,7 +136,7 @@ impl<S: ShardStore> Leading<'_, S> {
     fn answer(&mut self, shared: &mut Shared, waiter: Waiter, answer: Answer, reach: Reach) {
         match (waiter, answer) {
             (Waiter::Attach(waiting), answer @ Answer::Attached { .. }) => {
-                self.attached(shared, &waiting, &answer);
+                self.attached(shared, &waiting, &answer, true);
             }
             (Waiter::Request(Origin { session, req }), Answer::Sent(sent)) => {
                 shared.counters.acknowledged += 1;

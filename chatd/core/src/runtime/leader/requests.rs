@@ -10,8 +10,8 @@ use chat_proto::{
 use super::Leading;
 use crate::base::level::Feature;
 use crate::features::moderation;
-use crate::features::presence::typing;
 use crate::features::presence::watchers::Watcher;
+use crate::features::presence::{signals, typing};
 use crate::replication::store::ShardStore;
 use crate::rpc::between_shards::ShardPayload;
 use crate::rpc::request::Request;
@@ -238,7 +238,11 @@ impl<S: ShardStore> Leading<'_, S> {
                 }
             }
             ShardPayload::Signal(signal) => {
-                let shown = crate::features::presence::signals::arrives(&mut cx, &signal);
+                let shown = signals::arrives(&mut cx, &signal);
+                self.stop_unless(shown);
+            }
+            ShardPayload::SignalTo(signal, users) => {
+                let shown = signals::arrives_for(&mut cx, &signal, &users);
                 self.stop_unless(shown);
             }
             ShardPayload::Typing {

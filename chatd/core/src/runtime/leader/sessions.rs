@@ -5,13 +5,15 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
+    event::Header,
     ids::{ConversationId, DeviceId, MsgId, SessionId, UserId},
-    limits::{EVENT_BATCH, Limits},
+    limits::{AFTER_AHEAD_MS, EVENT_BATCH, Limits},
 };
 
 use super::Leading;
 use crate::access;
 use crate::base::level::Feature;
+use crate::base::time::Now;
 use crate::replication::store::{ShardStore, Unreadable};
 use crate::replication::topology::split::Stage;
 use crate::rpc::session::{Attach, Attached, Resume, Resumed, ShardState, ToSession};
@@ -22,7 +24,9 @@ use crate::runtime::refusals::{disk_full, wal_full};
 use crate::runtime::shared::Shared;
 use crate::runtime::state_machine::Run;
 use crate::schema::command::{Command, attach};
+use crate::schema::rows::account::{device_tokens_key, lists_token};
 use crate::schema::rows::erasure;
+use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::view::Context;
 use crate::shard::conversation::receipts;
 use crate::shard::effects::Answer;
@@ -41,7 +45,8 @@ impl<S: ShardStore> Leading<'_, S> {
         // again. The command repeats the check, and meets the error if the row is unreadable.
         if let Ok(Some(erased)) =
             erasure::load_erased(self.state.replica.store(), attach.identity.user)
-            && let Err(refusal) = access::check_erased(attach.identity.issued_ms, &erased)
+            && let Err(refusal) =
+                access::check_erased(attach.identity.issued_ms, &erased, shared.now.unix_ms)
         {
             return shared.out.tell(attach.session, ToSession::Close(refusal));
         }
@@ -105,6 +110,21 @@ impl<S: ShardStore> Leading<'_, S> {
                 String::new()
             },
             foreground: attach.foreground && self.state.level().has(Feature::LastSeen),
+            token: (attach.identity.token())
+                .filter(|_| self.state.level().has(Feature::DeviceTokens)),
+        }
+    }
+
+    /// Records the token of a session whose Attach command is discarded.
+    fn record_token(&mut self, attach: &Attach) {
+        let identity = &attach.identity;
+        let key = device_tokens_key(identity.user, attach.device);
+        if let Some(token) = identity.token()
+            && self.state.level().has(Feature::DeviceTokens)
+            && lists_token(self.state.replica.store(), &key, token) == Ok(false)
+            && let Some(command) = identity.record_token(attach.device)
+        {
+            self.leader.proposals.push_own(command, Bytes::new());
         }
     }
 
@@ -139,7 +159,10 @@ impl<S: ShardStore> Leading<'_, S> {
                     .sessions
                     .attaching
                     .insert(session, attach.attachment);
-                self.attached(shared, &WaitingAttach { attach, cursor }, &answer);
+                if !attach.foreground && !shared.disk_full {
+                    self.record_token(&attach);
+                }
+                self.attached(shared, &WaitingAttach { attach, cursor }, &answer, false);
             }
             Ok(Some(Answer::Refused(refusal))) => {
                 shared.out.tell(session, ToSession::Close(refusal));
@@ -171,12 +194,13 @@ impl<S: ShardStore> Leading<'_, S> {
         waits
     }
 
-    /// Begins a session whose Attach command has been applied.
+    /// Begins a session whose Attach command has been evaluated. If it `is_committed`, no other leader has a newer inbox.
     pub(super) fn attached(
         &mut self,
         shared: &mut Shared,
         waiting: &WaitingAttach,
         answer: &Answer,
+        is_committed: bool,
     ) {
         let attach = &waiting.attach;
         let session = attach.session;
@@ -186,6 +210,7 @@ impl<S: ShardStore> Leading<'_, S> {
             oldest,
             marks_version,
             highest_id,
+            seen_ms,
             ..
         } = *answer
         else {
@@ -211,7 +236,18 @@ impl<S: ShardStore> Leading<'_, S> {
             marks_version,
             generation,
         };
-        let Some((resumed, from, marks)) = inbox_state.resume(attach.resume) else {
+        let mut placed = inbox_state.resume(attach.resume);
+        // A live session cannot go back in its inbox, so its client connects again first.
+        if is_committed && attach.reattach.is_none() && self.state.level().has(Feature::LostCursors)
+        {
+            let claimed = attach.resume.map_or(0, |it| it.inbox_seq);
+            if placed.is_none()
+                || claimed > cursor && self.was_never_sent(shared.now, user, claimed, seen_ms)
+            {
+                placed = Some(inbox_state.restart());
+            }
+        }
+        let Some((resumed, from, marks)) = placed else {
             let ahead = "your cursor is ahead of this replica: connect again";
             let refusal = Refusal::new(Code::StaleLeader, ahead);
             return shared.out.tell(session, ToSession::Close(refusal));
@@ -276,6 +312,32 @@ impl<S: ShardStore> Leading<'_, S> {
         if acked > has {
             acks.ack(now_ms, user, attach.device, has, acked);
         }
+    }
+
+    /// Whether an event is newer than this leader, and the device that claims it was last seen before. The device then
+    /// has another event with that number, from before the node was put back from a disk snapshot. Only a sole voter can
+    /// tell, because it has one clock.
+    fn was_never_sent(&self, now: Now, user: UserId, inbox_seq: u64, seen_ms: u64) -> bool {
+        // The two times differ if the clock has jumped.
+        let led_for_ms = now.mono_ms.saturating_sub(self.leader.since_ms);
+        let (one, other) = (
+            self.leader.since_unix_ms,
+            now.unix_ms.saturating_sub(led_for_ms),
+        );
+        if !self.state.replica.is_sole_voter() || !(1..one.min(other)).contains(&seen_ms) {
+            return false;
+        }
+        // Delivery reports a row that is unreadable.
+        let stored = self
+            .state
+            .replica
+            .store()
+            .header(&keys::event(user.key(), inbox_seq));
+        let id = stored
+            .ok()
+            .flatten()
+            .and_then(|it| Header::stored_msg_id(&it));
+        id.is_some_and(|it| (one.max(other)..=now.unix_ms + AFTER_AHEAD_MS).contains(&it.unix_ms()))
     }
 
     /// The device's session of the same kind: its own, or its read-only one.
@@ -483,24 +545,27 @@ struct InboxState {
 }
 
 impl InboxState {
+    /// Like [`Self::resume`], for a device whose position is from another history.
+    const fn restart(&self) -> (Resumed, u64, u64) {
+        let (oldest, head) = (self.oldest, self.head);
+        (Resumed::Gap { oldest, head }, head, self.marks_version)
+    }
+
     /// Returns the answer to a resume, and the event and marks version after which delivery continues.
-    /// Returns `None` if the device is ahead of this inbox, which means that this leader is stale.
+    /// Returns `None` if the device is ahead of this inbox.
     fn resume(&self, resume: Option<Resume>) -> Option<(Resumed, u64, u64)> {
-        let gap = Resumed::Gap {
-            oldest: self.oldest,
-            head: self.head,
-        };
         let Some(resume) = resume else {
             return Some((Resumed::Fresh, self.head, self.marks_version));
         };
         if resume.generation != 0 && resume.generation != self.generation {
-            return Some((gap, self.head, self.marks_version));
+            return Some(self.restart());
         }
         if resume.inbox_seq > self.head || resume.marks_version > self.marks_version {
             return None;
         }
         if resume.inbox_seq + 1 < self.oldest {
-            return Some((gap, self.head, resume.marks_version));
+            let (gap, head, _) = self.restart();
+            return Some((gap, head, resume.marks_version));
         }
         Some((
             Resumed::From(resume.inbox_seq),

@@ -134,6 +134,7 @@ impl<S: ShardStore> Shard<S> {
                 };
                 self.leader = Some(Box::new(Leader {
                     since_ms: shared.now.mono_ms,
+                    since_unix_ms: shared.now.unix_ms,
                     features,
                     ..Leader::default()
                 }));

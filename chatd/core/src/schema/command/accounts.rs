@@ -6,6 +6,7 @@ use chat_proto::frame;
 use super::mls::{ClaimKeyPackages, PutKeyPackages};
 use super::sanction::SanctionChange;
 use crate::base::level::Feature;
+use crate::schema::rows::account::Token;
 
 /// A change of one user's account. Applying it twice has the same effect as applying it once.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -20,7 +21,7 @@ pub struct Account {
     #[prost(string, tag = "3")]
     pub name: String,
     /// What changes.
-    #[prost(oneof = "AccountChange", tags = "4, 5, 6, 7, 44, 45, 70, 71")]
+    #[prost(oneof = "AccountChange", tags = "4, 5, 6, 7, 44, 45, 70, 71, 100")]
     pub change: Option<AccountChange>,
 }
 
@@ -60,6 +61,7 @@ impl Account {
         match self.change {
             Some(AccountChange::Sanction(_)) => Feature::Moderation,
             Some(AccountChange::CheckedProfile(_)) => Feature::PublicTexts,
+            Some(AccountChange::UseToken(_)) => Feature::DeviceTokens,
             _ => Feature::Accounts,
         }
     }
@@ -86,7 +88,7 @@ pub enum AccountChange {
     /// Sets the profile fields that are present.
     #[prost(message, tag = "4")]
     Profile(frame::ProfileSet),
-    /// Bans a device number and closes its session.
+    /// Bans a device number and its tokens, and closes its session.
     #[prost(message, tag = "5")]
     RevokeDevice(RevokeDevice),
     /// Refuses tokens that were issued before this time, in ms since 1970. The time never falls.
@@ -107,6 +109,20 @@ pub enum AccountChange {
     /// A profile that the app's hook has allowed.
     #[prost(message, tag = "71")]
     CheckedProfile(frame::ProfileSet),
+    /// Records a token that a device has presented without an Attach command.
+    #[prost(message, tag = "100")]
+    UseToken(UseToken),
+}
+
+/// A token with the device that uses it.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct UseToken {
+    /// The device's number.
+    #[prost(fixed64, tag = "1")]
+    pub device: u64,
+    /// The token.
+    #[prost(message, required, tag = "2")]
+    pub token: Token,
 }
 
 /// The device to revoke.

@@ -1,5 +1,7 @@
 //! The command that starts a device's session.
 
+use crate::schema::rows::account::Token;
+
 /// The command that starts a device's session. It creates the inbox and the device if they are new.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Attach {
@@ -33,4 +35,7 @@ pub struct Attach {
     /// The session counts for presence. It is false before feature level 4.
     #[prost(bool, tag = "40")]
     pub foreground: bool,
+    /// The session's token, if another device could present it. It is absent before feature level 7.
+    #[prost(message, optional, tag = "100")]
+    pub token: Option<Token>,
 }

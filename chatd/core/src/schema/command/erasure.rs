@@ -32,6 +32,12 @@ pub struct Erasure {
     /// The first purge round that covers it, or 0 before it is removed.
     #[prost(uint64, tag = "9")]
     pub round: u64,
+    /// The name had no account, and no earlier erasure has found one.
+    #[prost(bool, tag = "20")]
+    pub is_unknown: bool,
+    /// In a new request, a hash of its idempotency key, or 0.
+    #[prost(fixed64, tag = "21")]
+    pub key: u64,
 }
 
 /// One step of an erasure or a purge round. Repeating a step changes nothing.

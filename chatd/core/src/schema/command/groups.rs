@@ -90,6 +90,9 @@ pub struct GroupOp {
     /// The change gets an imported id if the group's newest event has one. It needs feature level 6.
     #[prost(bool, tag = "90")]
     pub follows_import: bool,
+    /// The step of a deletion is not the first, and so must not delete a new group with the same id.
+    #[prost(bool, tag = "100")]
+    pub continues_deletion: bool,
 }
 
 /// An outbox entry that delivers a group message to the members in the destination shard.
@@ -255,6 +258,7 @@ impl GroupOp {
                 || self.permissions.is_some_and(|it| it.moderate != 0))
             .then_some(Feature::PublicTexts),
             self.follows_import.then_some(Feature::Backend),
+            self.continues_deletion.then_some(Feature::KeyedDeletion),
         ]
         .into_iter()
         .flatten()

@@ -106,6 +106,9 @@ pub struct WebhookChange {
     /// Whether an existing endpoint keeps its secret.
     #[prost(bool, tag = "3")]
     pub keep_secret: bool,
+    /// Whether an existing hook keeps its `fails_closed`. Entries below feature level 7 ignore it.
+    #[prost(bool, tag = "4")]
+    pub keep_fails_closed: bool,
 }
 
 /// The command that records the results of delivery attempts.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use chat_proto::ids::{ConversationId, DeviceId, UserId};
 use prost::Message;
 
-use super::family::{DATUM, DATUM_VERSION, DEVICE_NAME, PROFILE_FIELDS, REVOKED_DEVICE};
-use super::keys::Values as _;
+use super::family::{DATUM, DATUM_VERSION, DEVICE_NAME, PROFILE_FIELDS, REVOKED_DEVICE, TOKENS};
+use super::keys::Values;
 use crate::replication::store::{Key, ReadRows, Unreadable};
 
 /// The profile fields of a user.
@@ -18,6 +18,16 @@ pub fn profile_fields_key(user: UserId) -> Key {
 #[must_use]
 pub fn revoked_device_key(user: UserId, device: DeviceId) -> Key {
     Key::new(user.key().0, REVOKED_DEVICE, &device.0.to_be_bytes())
+}
+
+/// The tokens that a device has used.
+pub(crate) fn device_tokens_key(user: UserId, device: DeviceId) -> Key {
+    Key::new(user.key().0, TOKENS, &device.0.to_be_bytes())
+}
+
+/// The tokens that the user's revoked devices have used.
+pub(crate) fn revoked_tokens_key(user: UserId) -> Key {
+    Key::new(user.key().0, TOKENS, &[])
 }
 
 /// The name of a device.
@@ -70,6 +80,30 @@ pub struct RevokedDevice {
     /// When the device was revoked, in ms since 1970.
     #[prost(uint64, tag = "1")]
     pub revoked_ms: u64,
+}
+
+/// What is stored of a token.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub struct Token {
+    /// When the token expires, in ms since 1970.
+    #[prost(uint64, tag = "1")]
+    pub expires_ms: u64,
+    /// A hash of the token's signed part.
+    #[prost(fixed64, tag = "2")]
+    pub digest: u64,
+}
+
+/// A list of tokens, the one that expires last first.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Tokens {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) all: Vec<Token>,
+}
+
+/// Whether the list in this row has a token.
+pub(crate) fn lists_token(rows: &impl Values, key: &Key, token: Token) -> Result<bool, Unreadable> {
+    let list = rows.load::<Tokens>(key)?;
+    Ok(list.is_some_and(|it| it.all.contains(&token)))
 }
 
 /// The last notification of a device that has failed. It is not in the subscription, which a dead token deletes.

@@ -1,6 +1,9 @@
 //! The keys and values of the rows that record erasures and purge rounds.
 
-use chat_proto::ids::{InboxKey, UserId};
+use chat_proto::{
+    frame::Sanction,
+    ids::{InboxKey, UserId},
+};
 use logstore_types::erase::InboxFloors;
 use prost::Message;
 
@@ -70,6 +73,45 @@ pub struct Erased {
     /// How often the name was erased since feature level 6.
     #[prost(uint32, tag = "11")]
     pub erasures: u32,
+    /// The id of the last erasure that has ended the user's bans and mutes, or 0. It is absent until one has kept them.
+    #[prost(uint64, optional, tag = "12")]
+    pub keeps_sanctions_from: Option<u64>,
+    /// In the user's own shard, the ban from the app, unless the profile of a new account has taken it over.
+    #[prost(message, optional, tag = "13")]
+    pub ban: Option<Term>,
+    /// The same for the mute in the app.
+    #[prost(message, optional, tag = "14")]
+    pub mute: Option<Term>,
+}
+
+/// What an erasure leaves of a ban or a mute in the app. Times are in ms since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Term {
+    /// When it began.
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    /// When it ends, or 0 for never.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+}
+
+impl Term {
+    pub(crate) const fn of(sanction: &Sanction) -> Self {
+        Self {
+            since_ms: sanction.since_ms,
+            until_ms: sanction.until_ms,
+        }
+    }
+
+    /// The ban or the mute, without its user and its reason.
+    pub(crate) fn to_sanction(self, ban: bool) -> Sanction {
+        Sanction {
+            ban,
+            since_ms: self.since_ms,
+            until_ms: self.until_ms,
+            ..Sanction::default()
+        }
+    }
 }
 
 /// A shard's progress with erasures and purges.
@@ -186,6 +228,7 @@ pub(crate) const RECORD: u8 = 0;
 pub(crate) const OPEN: u8 = 1;
 pub(crate) const ROUND_END: u8 = 2;
 pub(crate) const LEDGER: u8 = 3;
+pub(crate) const ANSWERED_KEY: u8 = 4;
 
 /// The most erasures that one read returns.
 pub(crate) const PAGE: usize = 200;

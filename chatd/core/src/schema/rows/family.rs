@@ -83,6 +83,9 @@ families! {
     20 ENCRYPTED_GROUP: User, Some(Encryption), Never, [WithInbox], Internal, WithOwner;
     /// No sub-key. The time at which a foreground session last began or ended.
     21 LAST_SEEN: User, Some(LastSeen), Never, [WithInbox], Omitted, WithOwner;
+    /// `device u64`. The digest and the expiry of the tokens that the device has used. The row without a sub-key has those of
+    /// the revoked devices.
+    24 TOKENS: User, Some(DeviceTokens), Never, [WithInbox], Omitted, WithOwner;
     /// `inbox_seq u64`. The event header (`wire/proto/src/event.rs`), with a body.
     32 EVENT: User, None, WithRun, [WithInbox, Masked(Mask::InboxEvent), Keeps("the id, and the name and the text unless the messages are erased too")], As("event"), WithOwner;
     /// `conversation u64 · msg_id u64`. The inbox_seq of a message from another user.
@@ -129,7 +132,7 @@ families! {
     /// lies in the future.
     64 DEDUP: UserOrGroup, None, WithId, [WithInbox, Masked(Mask::Digest), Keeps("the id, at receivers and groups")], Internal, WithOwner;
     /// No sub-key. group, app, name, creator, created_ms, epoch, members, owners, shards, dedup_before_ms,
-    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through, avatar, knows_former_members, doublings and is_direct.
+    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through, avatar, knows_former_members, doublings, is_direct and reserved.
     96 GROUP: Group, None, Never, [Masked(Mask::GroupName), Keeps("the id of its creator, and a name that users chose")], Omitted, WithOwner;
     /// `member's inbox key u64`. user, name, role, joined_seq, joined_id and sees_earlier.
     97 MEMBER: Group, None, Never, [WithMembership], Omitted, WithOwner;
@@ -147,13 +150,15 @@ families! {
     /// `user u64` of anyone who has left the group, for deletions of messages that have expired here.
     /// From level 5, the first and the last id of each of up to 16 ended memberships.
     103 FORMER_MEMBER: Group, Some(Privacy), Never, [Keeps("the id")], Internal, WithOwner;
-    /// `user u64`, then `00` for a mute or `01` for a ban. The name, the reason, since_ms, until_ms, and the
+    /// `user u64`, then `00` for a mute or `01` for a ban. The name, the reason, since_ms, until_ms, by_server, and the
     /// user's latest erasure before it.
-    104 SANCTION: Group, Some(Moderation), Never, [Masked(Mask::Sanction), Keeps("the id, without any effect")], Omitted, WithOwner;
+    104 SANCTION: Group, Some(Moderation), Never, [Masked(Mask::Sanction), Keeps("the id and the times, which still hold")], Omitted, WithOwner;
     /// No sub-key. external_id, custom, and a digest of the members with whom the group was created.
     105 GROUP_DATA: Group, Some(Directory), Never, [Keeps("what the backend has set")], Omitted, WithOwner;
     /// No sub-key. The same value as PINS, which it replaces in groups. Members can have a message for longer than the home.
     106 GROUP_PINS: Group, Some(OwnCopies), Never, [Keeps("the id")], Omitted, WithOwner;
+    /// `user u64` of a user whose last membership somebody else has ended. The id of that removal.
+    107 REMOVAL: Group, Some(Removals), Never, [Keeps("the id, which cannot join")], Omitted, WithOwner;
     /// `group_seq u64`. The event header, with a body. Members of a channel read it, and those of other
     /// groups read their inboxes.
     112 GROUP_LOG: Group, None, WithRun, [Masked(Mask::GroupEvent), Keeps("the id, and the name and the text unless the messages are erased too")], As("event"), WithOwner;
@@ -201,20 +206,20 @@ families! {
     138 BACKUP_PROGRESS: Shard, Some(Backups), Never, [NotPersonal], Internal, SystemOnly;
     /// `inbox key u64`. erasure, is_closed, tokens_not_before_ms, the message ids up to which the inbox and
     /// the user's messages are erased, the last erasure that deleted the inbox, is_vacant, taken_after,
-    /// free_ms and the number of erasures.
-    139 ERASED_USER: Shard, Some(Erasure), Never, [Keeps("the inbox key and the cutoffs")], Internal, Copied;
+    /// free_ms, the number of erasures, keeps_sanctions_from, and the times of the ban and the mute in the app.
+    139 ERASED_USER: Shard, Some(Erasure), Never, [Keeps("the inbox key, the cutoffs and the times of a ban or mute")], Internal, Copied;
     /// `inbox key u64 · position u64`. No value.
     140 INBOX_FLOOR: Shard, Some(Erasure), Never, [Keeps("the inbox key")], Internal, Copied;
     /// `00 · id u64` is an erasure with the time of each stage, `01 · user u64 · id u64` marks it as open,
-    /// `02 · round u64` has the end of a purge round, and `03` has the newest erasure and round. Only shard
-    /// 0 has it.
+    /// `02 · round u64` has the end of a purge round, `03` has the newest erasure and round, and
+    /// `04 · user u64 · key u64` has the erasure that answered an idempotency key. Only shard 0 has it.
     141 ERASURE: Shard, Some(Erasure), Never, [Keeps("the app and the id, for the receipt")], Internal, SystemOnly;
     /// The first 16 bytes of BLAKE3(push token). The digest, and the inbox key, device and since_ms of the
     /// subscription that owns the token.
     150 PUSH_TOKEN: Shard, Some(Privacy), Never, [Drained], Omitted, ByKey(0);
     /// No sub-key. The inbox key up to which the tokens of older subscriptions are claimed.
     151 PUSH_TOKEN_SCAN: Shard, Some(Privacy), Never, [NotPersonal], Internal, Copied;
-    /// `hash of the app u64`. What the app's users may not do, and the version. Every shard has a copy.
+    /// `hash of the app u64`. What the app's users may not do, which rights the backend has set, and the version. Every shard has a copy.
     152 APP_POLICY: Shard, Some(Permissions), Never, [NotPersonal], Internal, Copied;
     /// `hash of the app u64 · msg_id u64 · reporter u64 · conversation u64`. The author, both names, the reason,
     /// created_ms, is_verified, edited_ms, files, revisions, doublings and the latest erasure of each user, with the message as its body. It stays until

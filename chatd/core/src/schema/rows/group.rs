@@ -119,6 +119,9 @@ pub struct Group {
     /// Anybody can derive its id from its two users, so strangers must not learn that it exists.
     #[prost(bool, tag = "83")]
     pub is_direct: bool,
+    /// The bits of the permissions that the backend has set to `backend` since feature level 7.
+    #[prost(uint32, tag = "100")]
+    pub reserved: u32,
 }
 
 /// The row that says that a user has left a group at some time.

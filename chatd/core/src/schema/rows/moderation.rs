@@ -13,9 +13,24 @@ use crate::replication::store::Key;
 pub(crate) struct GroupSanction {
     #[prost(message, required, tag = "1")]
     pub(crate) sanction: Sanction,
-    /// The id of the user's latest erasure at that time. Another erasure ends the sanction.
+    /// The id of the user's latest erasure at that time. Another erasure removes the name and the reason.
     #[prost(uint64, tag = "2")]
     pub(crate) erasure: u64,
+    /// The backend has set it. It is false before feature level 7.
+    #[prost(bool, tag = "3")]
+    pub(crate) by_server: bool,
+}
+
+/// The removal of a member by somebody else. It means nothing while the user is a member again.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Removal {
+    /// The id of the change, which tells a deleted group from a new one with its id.
+    #[prost(int64, tag = "1")]
+    pub(crate) msg_id: i64,
+}
+
+pub(crate) fn removal_key(group: GroupId, user: UserId) -> Key {
+    Key::new(group.key().0, family::REMOVAL, &user.0.to_be_bytes())
 }
 
 pub(crate) fn sanction_key(group: GroupId, user: UserId, ban: bool) -> Key {

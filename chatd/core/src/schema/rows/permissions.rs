@@ -20,19 +20,26 @@ pub const DEFAULTS: GroupPermissions = GroupPermissions {
     slow_mode_seconds: Some(0),
 };
 
+/// The permissions that name a role. Their order is that of the bits of a group's `reserved`.
+pub(crate) const fn roles(of: &GroupPermissions) -> [i32; 7] {
+    [
+        of.post,
+        of.add,
+        of.remove,
+        of.rename,
+        of.manage,
+        of.pin,
+        of.moderate,
+    ]
+}
+
 /// Validates the fields of a request.
 pub(crate) fn check_change(change: &GroupPermissions) -> Result<(), Refusal> {
     let invalid = |why: String| Err(Refusal::new(Code::InvalidArgument, why));
-    let roles = [
-        change.post,
-        change.add,
-        change.remove,
-        change.rename,
-        change.manage,
-        change.pin,
-        change.moderate,
-    ];
-    if roles.into_iter().any(|it| Allowed::try_from(it).is_err()) {
+    if roles(change)
+        .into_iter()
+        .any(|it| Allowed::try_from(it).is_err())
+    {
         return invalid("a permission must be members, admins, owners or backend".into());
     }
     if matches!(change.manage(), Allowed::Members | Allowed::Admins) {

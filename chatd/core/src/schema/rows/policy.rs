@@ -55,6 +55,10 @@ pub struct Policy {
     /// The app's subscriptions for which the settings had no room.
     #[prost(message, optional, tag = "5")]
     pub webhooks: Option<Subscriptions>,
+    /// The bits of the rights to create groups and channels that the backend has set. It is absent until a right changes
+    /// at feature level 7.
+    #[prost(uint32, optional, tag = "6")]
+    pub explicit: Option<u32>,
 }
 
 /// An operator's limits on one app.

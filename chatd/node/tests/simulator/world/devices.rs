@@ -39,7 +39,7 @@ struct Connection {
 
 /// One device, with what it has received.
 pub(super) struct Device {
-    identity: Identity,
+    pub(super) identity: Identity,
     name: String,
     /// The last event that it has. The next connection resumes from there.
     pub(super) inbox_seq: u64,

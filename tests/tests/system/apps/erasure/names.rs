@@ -76,7 +76,7 @@ fn no_request_writes_an_erased_name_to_the_disk() {
             json!({}),
             204,
         ),
-        ("PUT", format!("{user}/sanctions/ban"), json!({}), 404),
+        ("PUT", format!("{user}/sanctions/ban"), json!({}), 204),
         ("DELETE", format!("{user}/tokens"), Value::Null, 204),
     ] {
         assert_eq!(api.call(method, &path, &body).0, status, "{path} {body}");

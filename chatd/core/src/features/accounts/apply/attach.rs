@@ -1,17 +1,17 @@
 //! Applies Attach, which starts a device's session. A user's first Attach creates the inbox, and each
-//! device gets a cursor. A device beyond the limit evicts the least recently seen one.
+//! device gets a cursor. A device beyond the limit evicts the one that loses least by it.
 
 use chat_proto::{
     error::Code,
-    ids::{DeviceId, InboxKey, MsgId},
+    ids::{DeviceId, InboxKey, MsgId, UserId},
     limits::ID_AHEAD_MS,
 };
 
 use crate::access::{Actor, Connect, authorize};
-use crate::features::{accounts, presence};
+use crate::features::{accounts, mls, presence};
 use crate::schema::command::attach::Attach;
 use crate::schema::rows::keys::{self, Device, Head, Values as _};
-use crate::schema::rows::{family, progress};
+use crate::schema::rows::{family, progress, queue};
 use crate::schema::view::{Stepped, View, refuse, user};
 use crate::shard::changes::Changes;
 use crate::shard::effects::Answer;
@@ -44,6 +44,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
         actor,
         Connect {
             issued_ms,
+            token: attach.token,
             has_accounts,
             now_ms: shard.context.ts_ms,
         },
@@ -51,6 +52,9 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
     )?;
     if has_accounts {
         accounts::apply::devices::name(attach, changes);
+    }
+    if let Some(token) = attach.token {
+        accounts::apply::devices::record_token(shard, user, device, token, changes)?;
     }
     let head: Head = shard.load(&keys::head(inbox))?.unwrap_or_default();
     let known: Option<Device> = shard.load(&keys::device(inbox, device))?;
@@ -68,7 +72,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
     let dropped = if known.is_some() {
         None
     } else {
-        choose_eviction(shard, &all, limit, &attach.present)?
+        choose_eviction(shard, user, &all, limit, &attach.present)?
     };
     match dropped {
         Some(dropped) if has_accounts => {
@@ -104,6 +108,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
             marks_version: head.marks_version,
             dropped,
             known: known.is_some(),
+            seen_ms: known.map_or(0, |it| it.seen_ms),
         },
     );
     Ok(())
@@ -133,10 +138,12 @@ fn find_oldest_seq(
     }
 }
 
-/// The device to evict if the limit is reached. Devices without a session go first, and the lowest id
+/// The device to evict if the limit is reached. Devices without a session go first, and among them those
+/// without a push subscription, then those without keys. The least recently seen one is chosen, and the lowest id
 /// breaks a tie.
 fn choose_eviction(
     shard: &View<'_>,
+    user: UserId,
     all: &crate::replication::store::Range,
     limit: usize,
     present: &[u64],
@@ -145,7 +152,7 @@ fn choose_eviction(
     if rows.len() < limit {
         return Ok(None);
     }
-    let mut oldest: Option<(bool, bool, u64, DeviceId)> = None;
+    let mut ranks = Vec::with_capacity(rows.len());
     for (key, row) in &rows {
         let seen_ms = keys::decode::<Device>(key, row)?.seen_ms;
         let device = key.number(0);
@@ -153,10 +160,22 @@ fn choose_eviction(
         let is_credible = shard.context.rules.seen_times_only_rise()
             || seen_ms <= shard.context.ts_ms.saturating_add(ID_AHEAD_MS);
         let is_present = present.contains(&device);
-        let this = (is_present, is_credible, seen_ms, DeviceId(device));
-        oldest = Some(oldest.map_or(this, |oldest| oldest.min(this)));
+        let device = DeviceId(device);
+        let (mut is_subscribed, mut has_keys) = (false, false);
+        if shard.context.rules.evicts_plain_devices_first() {
+            is_subscribed = shard.has(&queue::subscription_key(user, device))?;
+            has_keys = shard.has(&mls::rows::key_package_head(user, device))?;
+        }
+        ranks.push((
+            is_present,
+            is_subscribed,
+            has_keys,
+            is_credible,
+            seen_ms,
+            device,
+        ));
     }
-    Ok(oldest.map(|(.., device)| device))
+    Ok(ranks.into_iter().min().map(|(.., device)| device))
 }
 
 #[cfg(test)]

@@ -1,18 +1,21 @@
 //! Names and revokes devices.
 //!
-//! A revoked device leaves a tombstone, because a device without a row could attach as a new one.
+//! A revoked device leaves a tombstone, because a device without a row could attach as a new one. Its tokens
+//! are refused too, because a client chooses its own device number.
 
 use chat_proto::{
     error::Code,
     ids::{DeviceId, UserId},
-    limits::REVOKED_DEVICES,
+    limits::{DEVICE_TOKENS, REVOKED_DEVICES, REVOKED_TOKENS},
 };
 
 use crate::features::mls;
+use crate::replication::store::Key;
 use crate::schema::command::accounts::RevokeDevice;
 use crate::schema::command::attach::Attach;
 use crate::schema::rows::account::{
-    DeviceName, RevokedDevice, device_name_key, revoked_device_key,
+    DeviceName, RevokedDevice, Token, Tokens, device_name_key, device_tokens_key,
+    revoked_device_key, revoked_tokens_key,
 };
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::{family, queue};
@@ -29,6 +32,37 @@ pub(crate) fn name(attach: &Attach, changes: &mut Changes) {
     }
 }
 
+/// Records a token that a device has presented.
+pub(crate) fn record_token(
+    shard: &View<'_>,
+    user: UserId,
+    device: DeviceId,
+    token: Token,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let key = device_tokens_key(user, device);
+    add_tokens(shard, key, &[token], DEVICE_TOKENS, changes)
+}
+
+/// Adds tokens to a list. Beyond the limit it drops those that expire first, so no clock can shorten it.
+fn add_tokens(
+    shard: &View<'_>,
+    key: Key,
+    new: &[Token],
+    limit: usize,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let old: Tokens = shard.load(&key)?.unwrap_or_default();
+    let mut all = [&old.all[..], new].concat();
+    all.sort_unstable_by(|one, other| other.cmp(one));
+    all.dedup();
+    all.truncate(limit);
+    if all != old.all {
+        changes.put(key, &Tokens { all });
+    }
+    Ok(())
+}
+
 /// Deletes all rows of a device that was revoked or evicted.
 pub(crate) fn forget_device(
     shard: &View<'_>,
@@ -39,8 +73,10 @@ pub(crate) fn forget_device(
     changes.delete(keys::device(user.key(), device));
     changes.delete(device_name_key(user, device));
     let failure = crate::schema::rows::account::push_failure_key(user, device);
-    if shard.has(&failure)? {
-        changes.delete(failure);
+    for key in [failure, device_tokens_key(user, device)] {
+        if shard.has(&key)? {
+            changes.delete(key);
+        }
     }
     changes.delete(queue::subscription_key(user, device));
     mls::apply::key_packages::forget_device(shard, user, device, changes)
@@ -62,6 +98,15 @@ pub(crate) fn revoke(
             Code::NotFound,
             "you have no such device: name a device that DEVICES lists",
         );
+    }
+    if let Some(used) = shard.load::<Tokens>(&device_tokens_key(user, device))? {
+        add_tokens(
+            shard,
+            revoked_tokens_key(user),
+            &used.all,
+            REVOKED_TOKENS,
+            changes,
+        )?;
     }
     forget_device(shard, user, device, changes)?;
     if shard.context.rules.has_privacy() {

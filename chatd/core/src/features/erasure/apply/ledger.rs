@@ -4,7 +4,7 @@ use chat_proto::error::Code;
 
 use crate::schema::command::erasure::{Erasure, RoundReport};
 use crate::schema::rows::erasure::{
-    self, LEDGER, OPEN, PAGE, RECORD, ROUND_END, RoundEnd, ledger_key,
+    self, ANSWERED_KEY, LEDGER, OPEN, PAGE, RECORD, ROUND_END, RoundEnd, ledger_key,
 };
 use crate::schema::rows::family::ERASURE;
 use crate::schema::rows::keys::{self, Values as _};
@@ -28,8 +28,34 @@ fn record_seen_by(shard: &View<'_>, id: u64) -> Stepped<Erasure> {
     }
 }
 
-/// Records an erasure and returns it. A request for a user who is being erased returns that erasure.
+/// The erasure that has answered an idempotency key.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+struct AnsweredKey {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+}
+
+/// Returns the erasure for a request. A repeated key gets its first one, and so spares a new account of that name.
 pub(crate) fn request(shard: &View<'_>, new: &Erasure, changes: &mut Changes) -> Stepped<Erasure> {
+    if new.key == 0 || !shard.context.rules.records_erasure_requests() {
+        return record(shard, new, changes);
+    }
+    let key = ledger_key(ANSWERED_KEY, &[new.user, new.key]);
+    let Some(AnsweredKey { id }) = shard.load(&key)? else {
+        let erasure = record(shard, new, changes)?;
+        changes.put(key, &AnsweredKey { id: erasure.id });
+        return Ok(erasure);
+    };
+    let first = record_seen_by(shard, id)?;
+    if new.messages && !first.messages {
+        let reused = "this key was already used without `messages`: use a new key";
+        return refuse(Code::Conflict, reused);
+    }
+    Ok(first)
+}
+
+/// Records an erasure and returns it. A request for a user who is being erased returns that erasure.
+fn record(shard: &View<'_>, new: &Erasure, changes: &mut Changes) -> Stepped<Erasure> {
     let (user, mut ledger) = (user(new.user)?, erasure::load_ledger(shard)?);
     let mut id = new.id;
     if id == 0 {
@@ -57,6 +83,8 @@ pub(crate) fn request(shard: &View<'_>, new: &Erasure, changes: &mut Changes) ->
         hidden_ms: 0,
         removed_ms: 0,
         round: 0,
+        is_unknown: new.is_unknown && shard.context.rules.records_erasure_requests(),
+        key: 0,
         ..new.clone()
     };
     ledger.last_id = ledger.last_id.max(id);

@@ -3,6 +3,7 @@
 
 mod deletion;
 mod erasure;
+mod lasting;
 mod moderation;
 mod rare;
 mod reactions;

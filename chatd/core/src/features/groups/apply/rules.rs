@@ -3,11 +3,11 @@
 //! | operation | refusals |
 //! | --- | --- |
 //! | create | LIMIT_EXCEEDED, and OUT_OF_RANGE for a one-to-one conversation |
-//! | add | BANNED, LIMIT_EXCEEDED, and UNAVAILABLE (see `naming`); existing members are skipped |
+//! | add | BANNED, NOT_ALLOWED for the join of a removed member, LIMIT_EXCEEDED, and UNAVAILABLE (see `naming`); existing members are skipped |
 //! | remove | NOT_FOUND, and INVALID_ARGUMENT for oneself |
 //! | leave | LAST_OWNER, while others remain |
 //! | configure | NOT_ALLOWED, and UNSUPPORTED in an encrypted group |
-//! | ban, mute | INVALID_ARGUMENT for oneself, and for a ban LAST_OWNER |
+//! | ban, mute | INVALID_ARGUMENT for oneself, NOT_ALLOWED for one of the backend, and for a ban LAST_OWNER |
 //! | role | NOT_FOUND, LAST_OWNER |
 
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ use chat_proto::{
 
 use crate::access::{
     Actor, Admit, ChangeGroup, GroupAccess, Home, InGroup, Permit, UseRight, authorize, relations,
+    sanctions,
 };
 use crate::features::permissions;
 use crate::schema::command::groups::{GroupOp, imported_id_of};
@@ -241,7 +242,12 @@ fn create(found: &GroupRequest<'_>, plan: Plan) -> Stepped<Plan> {
 
 fn configure(found: &GroupRequest<'_>, mut plan: Plan) -> Stepped<Plan> {
     if let Some(change) = found.op.permissions {
-        permissions::apply::configure(&mut plan.row, change, found.op.by_server)?;
+        permissions::apply::configure(
+            found.shard.context.rules,
+            &mut plan.row,
+            change,
+            found.op.by_server,
+        )?;
     }
     Ok(plan)
 }
@@ -270,6 +276,7 @@ fn add(found: &GroupRequest<'_>, mut plan: Plan) -> Stepped<Plan> {
             let action = Admit {
                 group: &plan.row,
                 name: &member.name,
+                is_join: found.op.is_join,
                 now_ms: found.shard.context.ts_ms,
             };
             authorize(
@@ -323,15 +330,35 @@ fn remove(found: &GroupRequest<'_>, access: &GroupAccess, mut plan: Plan) -> Ste
     let owners = left.values().filter(|role| is_owner(**role)).count();
     plan.row.owners -= u32::try_from(owners).expect("members are fewer");
     // Only the server can get here, because any other actor who removes an owner is an owner too.
-    if owners > 0 && plan.row.owners == 0 && plan.row.members as usize > left.len() {
+    if owners > 0
+        && plan.row.owners == 0
+        && plan.row.members as usize > left.len()
+        && !may_lose_owner(found, &plan.row)?
+    {
         return last_owner();
     }
     plan.left = left.into_keys().map(UserId).collect();
     Ok(plan)
 }
 
+/// Whether the removal is that of an erased user from a group whose next owner only the backend may choose.
+fn may_lose_owner(found: &GroupRequest<'_>, row: &Group) -> Stepped<bool> {
+    let [target] = &found.op.members[..] else {
+        return Ok(false);
+    };
+    Ok(found.shard.context.rules.leaves_succession_to_backend()
+        && row.permissions().manage() == frame::Allowed::Backend
+        && relations::is_closed(found.shard, UserId(target.user).key())?)
+}
+
 /// A step of a deletion removes those of the named users who are still members.
 fn empty(found: &GroupRequest<'_>, mut plan: Plan) -> Stepped<Plan> {
+    if found.op.continues_deletion && !plan.row.is_deleted {
+        return refuse(
+            Code::NotFound,
+            "the group is deleted, and a new one has its id",
+        );
+    }
     for named in &found.op.members {
         if let Some(member) = found
             .shard
@@ -358,6 +385,13 @@ fn sanction(found: &GroupRequest<'_>, access: &GroupAccess, plan: Plan) -> Stepp
             Code::InvalidArgument,
             "you cannot ban or mute yourself, or lift that",
         );
+    }
+    if !found.op.by_server {
+        let (ban, now_ms) = (
+            found.op.sanction.as_ref().is_some_and(|it| it.ban),
+            found.shard.context.ts_ms,
+        );
+        sanctions::check_not_of_backend(found.shard, &plan.row, user(target.user)?, ban, now_ms)?;
     }
     match found
         .shard

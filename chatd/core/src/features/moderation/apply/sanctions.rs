@@ -10,12 +10,13 @@ use chat_proto::{
 use crate::access::{masks, relations, sanctions};
 use crate::replication::store::{Key, Range};
 use crate::schema::command::sanction::SanctionChange;
-use crate::schema::rows::directory::{self, List};
-use crate::schema::rows::erasure::load_erased;
+use crate::schema::rows::directory::{self, Entry, List};
+use crate::schema::rows::erasure::{Erased, Term, erased_key, load_erased};
 use crate::schema::rows::family;
 use crate::schema::rows::group::{self, Group, Member};
 use crate::schema::rows::keys::{self, Profile, Values as _};
 use crate::schema::rows::moderation::{GroupSanction, sanction_key};
+use crate::schema::settings::subscription::Subscription;
 use crate::schema::view::{Stepped, View, refuse};
 use crate::shard::changes::Changes;
 use crate::shard::effects::{AccountNotice, Notice};
@@ -29,6 +30,7 @@ pub(crate) fn in_group(
     row: &mut Group,
     target: &frame::Member,
     change: &SanctionChange,
+    by_server: bool,
     changes: &mut Changes,
 ) -> Stepped<()> {
     let (group, user) = (GroupId(row.group), UserId(target.user));
@@ -51,6 +53,7 @@ pub(crate) fn in_group(
             &GroupSanction {
                 sanction,
                 erasure: account.erasure,
+                by_server: by_server && shard.context.rules.protects_backend_sanctions(),
             },
         );
     } else if existed {
@@ -95,8 +98,16 @@ pub(crate) fn in_app(
     owner: &mut Profile,
     change: &SanctionChange,
     changes: &mut Changes,
-) -> frame::SanctionsPage {
+) -> Stepped<frame::SanctionsPage> {
     let (user, now_ms) = (UserId(owner.user), shard.context.ts_ms);
+    if let Some(mut erased) = load_erased(shard, user)?.filter(|it| it.ban.or(it.mute).is_some()) {
+        // The profile takes them over, so that the user is listed once.
+        [owner.ban, owner.mute] =
+            sanctions::in_app(user, owner, &erased).map(|it| it.map(Box::new));
+        (erased.ban, erased.mute) = (None, None);
+        changes.put(erased_key(user.key()), &erased);
+        list_erased(&String::from_utf8_lossy(&owner.app), user, &erased, changes);
+    }
     let sanction = change.result(user, &String::from_utf8_lossy(&owner.name), now_ms);
     let (field, notice) = if change.ban {
         let refusal = sanctions::check(sanction.as_ref(), "this app", now_ms).err();
@@ -115,6 +126,64 @@ pub(crate) fn in_app(
     if let Some(notice) = notice {
         changes.notice(Notice::Account(user, notice));
     }
+    Ok(page_of(sanction))
+}
+
+/// Like [`in_app`], for an erased name without an account. Neither the name nor the reason is stored.
+pub(crate) fn of_erased_name(
+    shard: &View<'_>,
+    app: &str,
+    user: UserId,
+    mut erased: Erased,
+    change: &SanctionChange,
+    changes: &mut Changes,
+) -> frame::SanctionsPage {
+    let sanction = change.result(user, "", shard.context.ts_ms);
+    let field = if change.ban {
+        &mut erased.ban
+    } else {
+        &mut erased.mute
+    };
+    *field = sanction.as_ref().map(Term::of);
+    changes.put(erased_key(user.key()), &erased);
+    list_erased(app, user, &erased, changes);
+    page_of(sanction)
+}
+
+/// Copies the times of the ban and the mute of a user whose erasure begins. Only the user's own shard has any.
+pub(crate) fn keep(
+    shard: &View<'_>,
+    user: UserId,
+    erased: &mut Erased,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    if shard.owns(user.key()).is_ok()
+        && let Some(owner) = shard.load::<Profile>(&keys::profile(user.key()))?
+        && (owner.ban.is_some() || owner.mute.is_some())
+    {
+        [erased.ban, erased.mute] =
+            sanctions::in_app(user, &owner, erased).map(|it| it.as_ref().map(Term::of));
+        changes.delete(directory::user_key(&owner, List::Sanctioned));
+        list_erased(&String::from_utf8_lossy(&owner.app), user, erased, changes);
+    }
+    Ok(())
+}
+
+/// Lists a user last among the sanctioned ones, as long as the row of the erasure has a ban or a mute.
+fn list_erased(app: &str, user: UserId, erased: &Erased, changes: &mut Changes) {
+    let entry = Entry {
+        created_ms: 0,
+        id: user.0,
+    };
+    let key = directory::key(Subscription::hash_of(app), List::Sanctioned, entry);
+    if erased.ban.or(erased.mute).is_some() {
+        changes.put(key, &());
+    } else {
+        changes.delete(key);
+    }
+}
+
+fn page_of(sanction: Option<frame::Sanction>) -> frame::SanctionsPage {
     frame::SanctionsPage {
         sanctions: Vec::from_iter(sanction),
         ..Default::default()

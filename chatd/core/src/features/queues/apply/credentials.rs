@@ -104,6 +104,12 @@ pub(crate) fn webhook(
         if change.keep_secret {
             new.secret = old.secret.clone();
         }
+        if change.keep_fails_closed
+            && old.events & EventKind::BeforeSend.bit() != 0
+            && shard.context.rules.keeps_failure_mode_of_hooks()
+        {
+            new.fails_closed = old.fails_closed;
+        }
     }
     let mut stored = Vec::new();
     if !change.delete {

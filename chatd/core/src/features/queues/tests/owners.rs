@@ -169,7 +169,7 @@ fn every_end_of_a_subscription_releases_its_token() {
             set(world, who, 1, Some(phone("renewed")));
             set(world, who, 1, None);
         },
-        |world, who| (2..=4).for_each(|device| drop(world.attach(who, device, None))),
+        |world, who| world.evict_first_device(who),
         revoke,
         erase,
     ];

@@ -202,23 +202,49 @@ fn a_resume_does_not_acknowledge_events_in_a_gap() {
 }
 
 #[test]
-fn a_cursor_ahead_in_the_same_generation_is_a_stale_leader_and_no_gap() {
-    let mut node = sent(3);
-    let bobs = node.attach("bob", 1, None);
-    let generation = node.welcome(bobs).unwrap().generation;
+fn a_cursor_ahead_of_the_inbox_gets_gap_and_then_every_new_event() {
     for ahead in [
-        resume(4, 0, generation),
-        resume(u64::MAX, 0, generation),
         resume(4, 0, 0),
-        resume(0, 1, generation),
+        resume(u64::MAX, 0, 0),
+        resume(0, 1, 0),
         resume(0, u64::MAX, 0),
     ] {
+        let mut node = sent(3);
         let bobs = node.attach("bob", 1, ahead);
-        assert_eq!(node.closed(bobs), Some(Code::StaleLeader));
-        assert!(resumed(&node, bobs).is_none());
+        let gap = Body::Gap(frame::Gap { oldest: 1, head: 3 });
+        assert_eq!(resumed(&node, bobs), Some(gap));
+        let ann = node.attach("ann", 2, Node::resume_from(0));
+        node.text(ann, 1, "bob", "4");
+        node.text(bobs, 1, "ann", "5");
+        node.run_until(500, |node| node.texts(bobs).len() == 2);
+        node.ack(ann, node.events(ann).last().unwrap().inbox_seq);
+        node.run_until(2_000, |node| !node.receipts(bobs).is_empty());
     }
-    // The session that was there goes on.
-    assert_eq!(node.closed(bobs), None);
+}
+
+#[test]
+fn a_cursor_from_after_a_disk_snapshot_gets_gap_although_the_inbox_has_passed_it() {
+    let mut node = sent(3);
+    for device in [1, 2] {
+        node.attach("bob", device, Node::resume_from(0));
+    }
+    node.run(1000);
+    // For the server, this is a start from a snapshot after which the first device has got event 4.
+    node.crash();
+    node.run(200);
+    let ann = node.attach("ann", 1, None);
+    for req in [4, 5] {
+        node.text(ann, req, "bob", &req.to_string());
+        node.wait_sent(ann, req);
+    }
+    let mut place = |device, inbox_seq| {
+        let session = node.attach("bob", device, Node::resume_from(inbox_seq));
+        resumed(&node, session).unwrap()
+    };
+    assert_eq!(place(1, 4), Body::Gap(frame::Gap { oldest: 1, head: 5 }));
+    for from in [3, 5] {
+        assert_eq!(place(2, from), Body::Resumed(frame::Resumed { from }));
+    }
 }
 
 #[test]

@@ -70,7 +70,11 @@ pub(super) struct Group {
     pub(super) owners: BTreeSet<Who>,
     /// The current and the former members.
     pub(super) known_to: BTreeSet<Who>,
+    /// The ids of those whom somebody has removed, and nobody has added since, each with the step of that removal.
+    pub(super) removed: BTreeMap<u64, usize>,
     pub(super) permissions: GroupPermissions,
+    /// The permissions that the backend has reserved, by their place among those that a step changes.
+    pub(super) reserved: BTreeSet<usize>,
     /// Those who have sent a message in slow mode.
     pub(super) paused: BTreeSet<Who>,
     pub(super) is_deleted: bool,
@@ -95,7 +99,9 @@ impl Group {
             members: BTreeMap::new(),
             owners: BTreeSet::from([owner]),
             known_to: BTreeSet::new(),
+            removed: BTreeMap::new(),
             permissions: DEFAULTS,
+            reserved: BTreeSet::new(),
             paused: BTreeSet::new(),
             is_deleted: false,
             first_id: state.msg_id,
@@ -261,6 +267,15 @@ pub(super) enum Sanction {
     Mute(usize),
 }
 
+/// What a sanction has besides its kind.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms {
+    /// It is `None` after an erasure.
+    pub(super) reason: Option<Marker>,
+    /// The backend has set it in a group.
+    pub(super) by_api: bool,
+}
+
 /// An unresolved report.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
@@ -291,10 +306,12 @@ pub(super) struct Model {
     pub(super) erased_blocks: BTreeSet<(Who, u64)>,
     /// The bits of the rights that each app reserves for its backend.
     pub(super) denied: BTreeMap<&'static str, u32>,
+    /// The bits of the rights that each app has set.
+    pub(super) explicit: BTreeMap<&'static str, u32>,
     /// The senders and receivers of the backend's messages in apps whose users start no conversation.
     pub(super) opened: BTreeSet<(Who, Who)>,
-    /// The sanctions that hold, each with its reason.
-    pub(super) sanctions: BTreeMap<(Who, Sanction), Marker>,
+    /// The sanctions that hold for each id.
+    pub(super) sanctions: BTreeMap<(u64, Sanction), Terms>,
     pub(super) reports: Vec<Report>,
     /// The apps that have a hook before sending.
     pub(super) hooked: BTreeSet<&'static str>,
@@ -503,6 +520,7 @@ impl Model {
         let group = &mut self.groups[at];
         group.members.insert(who, self.step);
         group.known_to.insert(who);
+        group.removed.remove(&self.accounts[who].id);
         for message in &mut self.messages {
             if message.place == Place::Group(at) && group.permissions.earlier_history() {
                 message.earlier.insert(who);
@@ -525,14 +543,16 @@ impl Model {
     }
 
     pub(super) fn has(&self, who: Who, sanction: Sanction) -> bool {
-        self.sanctions.contains_key(&(who, sanction))
+        self.sanctions
+            .contains_key(&(self.accounts[who].id, sanction))
     }
 
     /// Imposes a sanction, or without a reason lifts it.
     pub(super) fn sanction(&mut self, who: Who, sanction: Sanction, reason: Option<Marker>) {
+        let (key, by_api) = ((self.accounts[who].id, sanction), false);
         match reason {
-            Some(reason) => self.sanctions.insert((who, sanction), reason),
-            None => self.sanctions.remove(&(who, sanction)),
+            Some(_) => self.sanctions.insert(key, Terms { reason, by_api }),
+            None => self.sanctions.remove(&key),
         };
         if let (Sanction::Ban(at), Some(_)) = (sanction, reason) {
             self.leave(at, who);
@@ -571,6 +591,9 @@ impl Model {
 
     pub(super) fn erase(&mut self, who: Who, messages: bool) {
         let account = &mut self.accounts[who];
+        for (_, terms) in self.sanctions.iter_mut().filter(|it| it.0.0 == account.id) {
+            terms.reason = None;
+        }
         (account.erased, account.token, account.profile) = (Some(messages), None, None);
         account.private.clear();
         let blocked = std::mem::take(&mut account.blocks).into_keys();

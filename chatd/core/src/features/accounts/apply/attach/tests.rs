@@ -1,6 +1,8 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::base::rules::Rules;
+use crate::replication::store::Row;
 use crate::runtime::fixtures::world::{World, device, person, refused};
 use crate::shard::conversation::history::load_cursor;
 use crate::shard::effects::Effects;
@@ -116,6 +118,33 @@ fn a_connected_device_is_not_evicted_for_those_that_have_left() {
         };
         let effects = world.apply(world.home(bob.user().key()), attach, &Bytes::new());
         assert_eq!(attached(effects).3, Some(dropped));
+    }
+}
+
+#[test]
+fn devices_with_a_subscription_or_keys_outlast_newer_ones_without() {
+    for (rules, expected) in [(Rules::Six, [1, 2, 3]), (Rules::Seven, [3, 4, 2])] {
+        let (mut world, bob) = (busy(), person("bob"));
+        world.rules = rules;
+        let (user, home) = (bob.user(), world.home(bob.user().key()));
+        let give = |world: &mut World, key| {
+            let mut store = world.stores[&home].clone();
+            let header = Bytes::new();
+            store.overwrite([(key, Row { header, body: None })]);
+            world.replace(home, store);
+        };
+        let arrive = |world: &mut World, device| {
+            world.ts_ms += 1000;
+            attached(world.attach(&bob, device, None)).3
+        };
+        for device in [1, 2, 3] {
+            arrive(&mut world, device);
+        }
+        give(&mut world, queue::subscription_key(user, device(1)));
+        give(&mut world, mls::rows::key_package_head(user, device(2)));
+        let [first, second] = [4, 5].map(|device| arrive(&mut world, device));
+        give(&mut world, mls::rows::key_package_head(user, device(5)));
+        assert_eq!([first, second, arrive(&mut world, 6)], expected.map(Some));
     }
 }
 

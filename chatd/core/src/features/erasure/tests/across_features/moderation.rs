@@ -80,32 +80,6 @@ fn a_report_outlasts_a_deletion_but_no_erasure_and_no_resolution() {
 }
 
 #[test]
-fn an_erasure_ends_a_ban_and_removes_its_name_and_reason() {
-    let [alice, bob, carol] = people();
-    let shards = Shards::at(4);
-    let group = shards.world().create(&alice, &[&bob]);
-    shards.sign_in(&carol);
-    let named = |kind| {
-        let mut op = command(&shards, group, kind, &[&carol]);
-        op.sanction = (kind == Kind::Removed).then(|| SanctionChange {
-            ban: true,
-            reason: "the reason".into(),
-            ..Default::default()
-        });
-        code(&shards.world().commit_op(&op))
-    };
-    named(Kind::Removed).unwrap();
-    assert_eq!(named(Kind::Added), Err(Code::Banned));
-    shards.erase(&carol, true);
-    shards.purge();
-    assert!(!shards.stores("the reason") && !shards.stores("carol"));
-    shards.world().ts_ms += 60_000;
-    shards.sign_in(&carol);
-    shards.world().settle();
-    named(Kind::Added).unwrap();
-}
-
-#[test]
 fn a_round_removes_the_texts_of_a_deleted_group_from_members_and_former_members() {
     let [alice, bob, carol] = people();
     let shards = Shards::at(4);

@@ -53,7 +53,8 @@ impl Play<'_> {
             ..Identity::of(app, &name.to_string())
         };
         for number in [DESK, TABLET, FIRST_PHONE] {
-            let device = Device::new(identity.clone(), device_name.to_string());
+            let mut device = Device::new(identity.clone(), device_name.to_string());
+            device.identity.token_digest = number;
             world.devices.0.insert((who, number), device);
         }
         who
@@ -247,6 +248,10 @@ impl Play<'_> {
         let who = self.account(|model, it| model.accounts[it].token.is_some())?;
         let device = self.phones[who];
         self.note(format!("u{who} revokes its phone"));
+        // A token is known from its first use after the upgrade.
+        if self.is_finalized {
+            self.cluster.connect((who, device)).await.unwrap();
+        }
         self.request(
             who,
             Body::DeviceRevoke(frame::DeviceRevoke { device }),
@@ -261,9 +266,19 @@ impl Play<'_> {
         );
         self.phones[who] += 1;
         self.cluster.disconnect((who, device));
-        let devices = &mut self.cluster.world().devices.0;
-        let phone = devices.remove(&(who, device))?;
-        devices.insert((who, device + 1), phone);
+        let next = (who, device + 1);
+        let phone = self.cluster.world().devices.0.remove(&(who, device))?;
+        self.cluster.world().devices.0.insert(next, phone);
+        if self.is_finalized {
+            let returned = self.cluster.connect(next).await;
+            assert_eq!(
+                returned,
+                Err(Code::BadToken),
+                "model: a revoked phone's token connects"
+            );
+            self.cluster.disconnect(next);
+        }
+        self.cluster.world().devices.get(next).identity.token_digest = next.1;
         self.model.accounts[who].token = None;
         Some(())
     }

@@ -239,14 +239,18 @@ impl Play<'_> {
             let is_listed = |it: &&Group| it.app == app && !it.is_deleted;
             let groups = model.groups.iter().filter(is_listed);
             groups.map(|it| it.id).collect()
+        } else if list == List::Users {
+            let users = model.active().chain(self.erasure.iter().map(|it| it.0));
+            let users = users.map(|it| &model.accounts[it]);
+            users.filter(|it| it.app == app).map(|it| it.id).collect()
         } else {
             let is_listed = |who: &Who| {
                 let has = |sanction| model.has(*who, sanction);
                 model.accounts[*who].app == app
-                    && (list == List::Users || has(Sanction::AppMute) || has(Sanction::AppBan))
+                    && model.account_of(model.accounts[*who].id) == Some(*who)
+                    && (has(Sanction::AppMute) || has(Sanction::AppBan))
             };
-            let users = model.active().chain(self.erasure.iter().map(|it| it.0));
-            let users = users.filter(is_listed);
+            let users = (0..model.accounts.len()).filter(is_listed);
             users.map(|it| model.accounts[it].id).collect()
         };
         seen.sort_unstable();

@@ -190,6 +190,10 @@ impl Play<'_> {
         self.note(format!("u{actor} removes u{who} from g{at}"));
         if self.request(actor, request, expected).await.is_some() {
             self.model.leave(at, who);
+            if actor != who {
+                let id = self.model.accounts[who].id;
+                self.model.groups[at].removed.insert(id, self.model.step);
+            }
         }
         Some(())
     }

@@ -115,6 +115,12 @@ impl Play<'_> {
                 Expected::Accepted if ban => group.expects(actor, group.permissions.remove()),
                 expected => expected,
             };
+            let terms = self
+                .model
+                .sanctions
+                .get(&(self.model.accounts[who].id, sanction));
+            let is_of_backend = terms.is_some_and(|it| it.by_api);
+            let expected = refused_if(is_of_backend, Code::NotAllowed, expected);
             let expected = match lift {
                 true => expected,
                 false => self.model.with_mute(actor, Place::Group(at), expected),
@@ -124,6 +130,13 @@ impl Play<'_> {
         if answer.is_some() {
             self.model
                 .sanction(who, sanction, (!lift).then_some(reason));
+            if let Some(terms) = self
+                .model
+                .sanctions
+                .get_mut(&(self.model.accounts[who].id, sanction))
+            {
+                terms.by_api = by_api;
+            }
             self.cluster.settle().await;
             // The user tries at once what has been forbidden or allowed.
             let group = &self.model.groups[at];
@@ -528,10 +541,10 @@ impl Play<'_> {
     pub(in super::super) async fn sanctions(&self, at: usize) {
         let (model, group) = (&self.model, &self.model.groups[at]);
         let mut owed = BTreeSet::new();
-        for who in model.active() {
-            for (sanction, ban) in [(Sanction::Mute(at), false), (Sanction::Ban(at), true)] {
-                let reason = model.sanctions.get(&(who, sanction));
-                owed.extend(reason.map(|it| (model.accounts[who].id, ban, it.to_string())));
+        for ((id, sanction), terms) in &model.sanctions {
+            if [Sanction::Mute(at), Sanction::Ban(at)].contains(sanction) {
+                let reason = terms.reason.map(|it| it.to_string()).unwrap_or_default();
+                owed.insert((*id, *sanction == Sanction::Ban(at), reason));
             }
         }
         for who in group.owners.iter().filter(|it| model.is_active(**it)) {

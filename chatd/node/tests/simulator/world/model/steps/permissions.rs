@@ -191,6 +191,17 @@ impl Play<'_> {
         cluster.everywhere(await_policy).await;
         let denied = self.model.denied.entry(name).or_default();
         *denied = *denied & !allow | deny;
+        let explicit = self.model.explicit.entry(name).or_default();
+        *explicit |= allow | deny;
+        let chain = [
+            Right::StartDirect,
+            Right::CreateGroups,
+            Right::CreateChannels,
+        ]
+        .map(Right::bit);
+        for pair in chain.windows(2).filter(|it| *explicit & it[1] == 0) {
+            *denied = *denied & !pair[1] | (u32::from(*denied & pair[0] != 0) * pair[1]);
+        }
         let model = &self.model;
         all(model.active().map(async |who| {
             let has = |right| model.has_right(who, right);
@@ -279,8 +290,19 @@ impl Play<'_> {
         self.note(format!(
             "u{actor} gives g{at} {change:?}, by the server API: {by_api}"
         ));
+        let roles = [
+            change.post(),
+            change.add(),
+            change.remove(),
+            change.pin(),
+            change.moderate(),
+        ];
         let manages = group.expects(actor, group.permissions.manage()) == Expected::Accepted
-            && change.manage() != Allowed::Backend;
+            && change.manage() != Allowed::Backend
+            && group
+                .reserved
+                .iter()
+                .all(|it| matches!(roles[*it], Allowed::Unspecified | Allowed::Backend));
         let expected = if !by_api && !manages {
             NOT_ALLOWED
         } else if group.is_encrypted() && (change.open() || change.earlier_history()) {
@@ -300,7 +322,15 @@ impl Play<'_> {
             self.request(actor, request, expected).await
         };
         if answer.is_some() {
-            self.model.groups[at].permissions = new;
+            let group = &mut self.model.groups[at];
+            group.permissions = new;
+            for (at, role) in roles.into_iter().enumerate().filter(|_| by_api) {
+                match role {
+                    Allowed::Unspecified => {}
+                    Allowed::Backend => drop(group.reserved.insert(at)),
+                    _ => drop(group.reserved.remove(&at)),
+                }
+            }
         }
         Some(())
     }
@@ -339,6 +369,14 @@ impl Play<'_> {
         };
         let is_banned = self.model.has(who, Sanction::Ban(at));
         let expected = moderation::refused_if(is_banned, Code::Banned, expected);
+        let expected = match group.removed.get(&self.model.accounts[who].id) {
+            Some(step) if *step > self.model.last_old_step => {
+                moderation::refused_if(true, Code::NotAllowed, expected)
+            }
+            // The group's home may have been finalized before the others.
+            Some(_) if expected == Expected::Accepted => Expected::Either,
+            _ => expected,
+        };
         // An external id names a group of the user's own app.
         let by_name = group.app == self.model.accounts[who].app;
         let external_id = if by_name && self.chance.permille(700) {

@@ -1,7 +1,7 @@
 //! The steps that remove data: erasures, retention and purge rounds.
 
 use chat_proto::{
-    frame::{Role, content, target::To},
+    frame::{Allowed, Role, content, target::To},
     ids::{GroupId, UserId},
 };
 use chatd_core::features::erasure::procedure::{self, Cluster as _};
@@ -76,7 +76,8 @@ impl Play<'_> {
             .await;
         for at in 0..self.model.groups.len() {
             self.model.leave(at, who);
-            if self.model.groups[at].owners.is_empty() {
+            let group = &self.model.groups[at];
+            if group.owners.is_empty() && group.permissions.manage() != Allowed::Backend {
                 let successor = self.successor(at).await;
                 self.model.groups[at].owners.extend(successor);
             }
