@@ -1,2 +1,2 @@
 /*! Generated from web/page. */
-import{M as e}from"./chat.js";import{r}from"./transfer.js";async function n(r){let n=[],t=0n;do{let i=await r.request({case:`mediaList`,value:{after:t}},`mediaPage`);for(let{id:t,url:a,name:o,mimeType:s,sizeBytes:c,createdMs:l,finished:u}of i.files){let i={sizeBytes:Number(c),createdAt:Number(l)};n.push({id:t,url:e(r,a),name:o,mimeType:s,finished:u,...i})}t=i.next}while(t!==0n);return n.sort((e,r)=>e.createdAt-r.createdAt)}export{n as listFiles,r as upload};
+import{n}from"./rolldown-runtime.js";import{r as t}from"./transfer.js";var e=n({upload:()=>t});export{e as t};

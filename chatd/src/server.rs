@@ -478,11 +478,12 @@ fn shared(
     let media = Media::open(
         settings,
         admin.membership().is_some(),
-        caller,
+        caller.clone(),
         &admin.parts.ownership,
         metrics,
     )?;
-    tokio::spawn((admin.parts.watchdog).task("media sweep", Arc::clone(&media).sweep()));
+    let sweep = crate::workers::files::sweep(Arc::clone(&media), caller);
+    tokio::spawn((admin.parts.watchdog).task("media sweep", sweep));
     let (web_push, hooks) = (apps.web_push(settings), apps.hooks(settings, metrics));
     // The key is new at every start, so an old resume token costs its client one round trip.
     let mut common = SessionSettings {

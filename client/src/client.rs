@@ -90,7 +90,6 @@ struct Handle {
     encoding: Encoding,
     request_timeout: std::time::Duration,
     http: crate::media::Http,
-    recent_edits: files::RecentEdits,
 }
 
 impl Drop for Handle {
@@ -192,7 +191,6 @@ impl Client {
             encoding: config.encoding,
             request_timeout: config.request_timeout,
             http: crate::media::Http::new(&config, &options),
-            recent_edits: files::RecentEdits::default(),
         });
         let (ready, welcomed) = oneshot::channel();
         let driver = Driver::new(

@@ -335,13 +335,12 @@ impl Message {
         chat_proto::frame::Send {
             client_msg_id,
             to: Some(self.to.to_frame()),
-            after: 0,
-            abandons: Bytes::new(),
             content: Some(join_content(self.content.into_frame(), &Extras::NONE)),
             reply_to: self.reply_to,
             mentions: self.mentions.into_iter().map(|user| user.0).collect(),
             silent: self.silent,
             thread,
+            ..Default::default()
         }
     }
 }

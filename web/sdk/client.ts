@@ -118,25 +118,19 @@ export class ChatClient extends Connection {
     );
   }
 
-  /** Replaces the content. The user's files that only the old content names are deleted, unless `keepFiles` is set. */
   async edit(
     message: AnyMessageRef,
     content: T.OutgoingContent,
     mentions: readonly T.Id[] = [],
-    { keepFiles = false, findMentions = false } = {},
+    { findMentions = false } = {},
   ): Promise<void> {
     const value = { ...this.#operation(message), content: fromContent(content), mentions: [...mentions].map(toId) };
-    await this.enqueue(
-      value.opId,
-      { case: "edit", value },
-      { files: keepFiles ? undefined : "unknown", findsMentions: findMentions || undefined },
-    );
+    await this.enqueue(value.opId, { case: "edit", value }, { findsMentions: findMentions || undefined });
   }
 
-  /** Deleting one's own message for everyone also deletes its file and thumbnail, unless `keepFiles` is set. */
-  async delete(message: AnyMessageRef, { forEveryone = false, keepFiles = false } = {}): Promise<void> {
+  async delete(message: AnyMessageRef, { forEveryone = false } = {}): Promise<void> {
     const value = { ...this.#operation(message), forEveryone };
-    await this.enqueue(value.opId, { case: "delete", value }, forEveryone && !keepFiles ? { files: "unknown" } : {});
+    await this.enqueue(value.opId, { case: "delete", value });
   }
 
   async react(message: AnyMessageRef, emoji: string, { remove = false } = {}): Promise<void> {
@@ -181,7 +175,7 @@ export class ChatClient extends Connection {
     const record = this.records.get(key);
     // Another tab, or an earlier click, may have taken it.
     if (record === undefined) return;
-    const [{ body, files, findsMentions: findMentions, error }] = readQueued([[key, record]]) as [Queued];
+    const [{ body, findsMentions: findMentions, error }] = readQueued([[key, record]]) as [Queued];
     const isLost = error?.code === ErrorCode.LOST && body.case === "send";
     if (isLost && !error.retryable) throw new ChatError(error);
     const queued =
@@ -192,7 +186,7 @@ export class ChatClient extends Connection {
             { replyTo, thread, mentions, silent, findMentions },
             { formerId: isLost ? body.value.clientMsgId : undefined, hasLocalFiles: localUrls({ body }).length > 0 },
           )
-        : this.edit({ conversation: to, id: editOf }, content, mentions, { keepFiles: !files, findMentions });
+        : this.edit({ conversation: to, id: editOf }, content, mentions, { findMentions });
     // Unlike `dismiss`, this spares a copy that a full disk has left in the stored queue, which may be the only one.
     if (this.status !== "closed") this.records.set(key, undefined);
     await queued.catch((error: ChatError) => {

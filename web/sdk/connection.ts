@@ -299,7 +299,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
   protected async enqueue(
     bytesId: Uint8Array,
     init: BodyInit,
-    more: Pick<Queued, "files" | "findsMentions" | "progress"> = {},
+    more: Pick<Queued, "findsMentions" | "progress"> = {},
   ): Promise<Sent> {
     this.#refuseIfClosed();
     if (Math.max(this.#queued.size, this.#senders.size) >= MAX_QUEUED) {

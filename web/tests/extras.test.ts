@@ -42,11 +42,12 @@ test("fields and files arrive, a report keeps them, and edits and deletions dele
 
     await ann.edit(sent, { ...second, fields: { paid: true }, moreFiles: [first] });
     const edited = (await until("the edit arrives", () => edits.pop())).content as MediaContent;
-    assert.deepEqual([await read(edited), (await listFiles(ann)).length], ["2", 2]);
+    assert.equal(await read(edited), "2");
+    await eventually(async () => (await listFiles(ann)).length, 2);
     await ben.report(message);
     await discardUpload(ann, { ...(await file("4")), moreFiles: [await file("5")] });
     await ann.delete(sent, { forEveryone: true });
-    assert.deepEqual(await listFiles(ann), []);
+    await eventually(() => listFiles(ann), []);
   }
   const { items } = (await server.api("GET", "reports")) as {
     items: { content: { fields: unknown; more_files: [{ url: string }] } }[];

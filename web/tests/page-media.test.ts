@@ -147,17 +147,13 @@ test("uploaded HTML and SVG cannot run script in the chat's origin", inChromium,
   await eventually(ran, "yes");
 });
 
-test("the page deletes a file with its message, unless the user keeps it", inChromium, async () => {
+test("the page deletes a file with its message", inChromium, async () => {
   const ida = await server.user("ida");
-  const captions = ["kept", "removed"];
-  for (const name of captions)
+  for (const name of ["kept", "removed"])
     await ida.send("jon", { ...(await upload(ida, new Blob([name]), { name })), caption: `${name}!` });
   const page = await browsers.open(server, "ida", "#to/jon");
-  for (const name of captions) {
-    await act(page, `${name}!`, "Delete");
-    if (name === "kept") await page.getByRole("switch", { name: "Delete the file too" }).click();
-    await button(page, "Delete for everyone").click();
-  }
+  await act(page, "removed!", "Delete");
+  await button(page, "Delete for everyone").click();
   await eventually(async () => (await listFiles(ida)).map(({ name }) => name), ["kept"]);
 });
 

@@ -36,8 +36,8 @@ test("pictures and videos are cleaned as the shared cases say", async () => {
   }
 });
 
-test("a content names the files that the shared cases say", () => {
-  for (const [name, content, expected] of cases<JsonValue, string[]>("client/tests/files.json")) {
+test("a content names the files that the cases say", () => {
+  for (const [name, content, expected] of cases<JsonValue, string[]>("web/tests/support/files.json")) {
     assert.deepEqual(addresses(fromJson(ContentSchema, content)), expected, name);
   }
 });

@@ -27,6 +27,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".chat.v1.Frame.body.thread_page")
         // Few messages have it.
         .boxed(".chat.v1.Content.extras")
+        .boxed(".chat.v1.Send.declaration")
+        .boxed(".chat.v1.Message.declaration")
         // A frame of empty conversations would otherwise decode to more than 15 times the frame limit.
         .boxed(".chat.v1.Conversation.last_event")
         .compile_fds(schema)?)

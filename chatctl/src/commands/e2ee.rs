@@ -14,7 +14,7 @@ use std::{
 
 use chat_client::{
     Content, Target,
-    frame::{MediaReference, Sent},
+    frame::MediaReference,
     ids::{GroupId, MsgId, UserId},
 };
 use chat_e2ee::{ATTACHMENT_BYTES, Device, Plaintext};
@@ -24,7 +24,7 @@ use serde_json::json;
 use self::session::Session;
 use super::{media, send::typed_text};
 use crate::{
-    failure::{FAILED, Failure, TOKEN, UNKNOWN},
+    failure::{FAILED, Failure, UNKNOWN},
     names::{self, Typed},
     options::Global,
     output,
@@ -67,9 +67,6 @@ pub(crate) enum Options {
         /// The new text; `-` reads it from standard input.
         #[arg(required = true)]
         text: Vec<String>,
-        /// Keep the message's file, which is otherwise deleted.
-        #[arg(long)]
-        keep_files: bool,
     },
     /// Add or remove a reaction to a message.
     React {
@@ -166,29 +163,6 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
     done
 }
 
-/// Deletes an encrypted message for everyone, together with its file, which only an encrypting device
-/// knows. Returns `None` if there is no such device, if it is revoked, or if another command is using it.
-pub(super) async fn delete(
-    global: &Global,
-    group: GroupId,
-    msg_id: i64,
-) -> Result<Option<Sent>, Failure> {
-    let device = crate::device::Device::encrypting(global, &crate::connect::person(global)?.name);
-    if !device.is_ok_and(|(_, keys)| keys.exists()) {
-        return Ok(None);
-    }
-    let mut session = match Session::open(global, false).await {
-        Err(failure) if failure.code == TOKEN => return Ok(None),
-        session => session?,
-    };
-    let sent = match session.catch_up().await {
-        Ok(()) => (session.device.delete_for_everyone(group, msg_id).await).map_err(Failure::from),
-        Err(failure) => Err(failure),
-    };
-    session.device.client().close().await;
-    sent.map(Some)
-}
-
 #[expect(clippy::too_many_lines, reason = "it has one arm for each command")]
 async fn command(global: &Global, options: Options, device: &mut Device) -> Result<(), Failure> {
     match options {
@@ -225,14 +199,9 @@ async fn command(global: &Global, options: Options, device: &mut Device) -> Resu
             let plaintext = plaintext.reply_to(reply_to).in_thread(thread.unwrap_or(0));
             send(global, device, group, plaintext).await?;
         }
-        Options::Edit {
-            with,
-            msg_id,
-            text,
-            keep_files,
-        } => {
+        Options::Edit { with, msg_id, text } => {
             let group = find(device, &with).await?;
-            let edit = edit(device, group, msg_id, &text, keep_files)?;
+            let edit = edit(device, group, msg_id, &text)?;
             send(global, device, group, edit).await?;
         }
         Options::React {
@@ -329,17 +298,11 @@ fn edit(
     group: GroupId,
     msg_id: i64,
     text: &[String],
-    keep_files: bool,
 ) -> Result<Plaintext, Failure> {
     if entry(device, group, msg_id)?.event.sender != device.client().user().0 {
         return Err(Failure::new(FAILED, "only its author may edit a message"));
     }
-    let edit = Plaintext::edit(msg_id, Content::text(typed_text(text)?));
-    Ok(if keep_files {
-        edit.keeping_files()
-    } else {
-        edit
-    })
+    Ok(Plaintext::edit(msg_id, Content::text(typed_text(text)?)))
 }
 
 async fn download(

@@ -121,7 +121,7 @@ pub(super) fn files_of(media: &MediaReference) -> Vec<Address> {
 }
 
 /// Deletes files that no message names. A failure is only a warning, because the command's outcome is decided.
-pub(super) async fn delete_unused(client: &Client, files: &[Address]) {
+async fn delete_unused(client: &Client, files: &[Address]) {
     if let Err(error) = client.delete_files(files).await {
         output::remark(&format!(
             "warning: a file was not deleted: {error}: see `chatctl media list`, and `chatctl media delete`"
@@ -387,7 +387,10 @@ pub(super) async fn send_encrypted(
     group: GroupId,
     plaintext: Plaintext,
 ) -> Result<Sent, Failure> {
-    let files = device.client().dropped_files(plaintext.content(), None);
+    let files = match plaintext.content().and_then(|it| it.kind.as_ref()) {
+        Some(chat_client::frame::content::Kind::Media(media)) => files_of(media),
+        _ => Vec::new(),
+    };
     match Box::pin(device.send(group, plaintext)).await {
         // Saving the device's state can fail after the server has accepted the message.
         Err(error @ chat_e2ee::Error::Storage { .. }) => Err(error.into()),

@@ -1,14 +1,10 @@
 //! `chatctl edit`, `delete`, `react`, `pin`, `unpin` and `report`: operations on a message, named by the id that
 //! `chatctl history --ids` shows.
 
-use std::time::Duration;
-
-use chat_client::{
-    Client, Code, Content, HistoryFrom, RequestError, Start, frame::Sent, ids::ConversationId,
-};
+use chat_client::{Client, Code, Content, RequestError, Start, frame::Sent, ids::ConversationId};
 use clap::Args;
 
-use super::{e2ee, media, reports, send};
+use super::{reports, send};
 use crate::{
     connect,
     failure::Failure,
@@ -16,10 +12,6 @@ use crate::{
     options::{Format, Global},
     output,
 };
-
-/// How long an edit may take to appear in its author's history, and how often that is checked.
-const HISTORY_LAG: Duration = Duration::from_secs(5);
-const HISTORY_POLL: Duration = Duration::from_millis(25);
 
 #[derive(Args, Debug)]
 pub(crate) struct Message {
@@ -36,9 +28,6 @@ pub(crate) struct Edit {
     /// The new text; `-` reads it from standard input.
     #[arg(required = true)]
     text: Vec<String>,
-    /// Keep the message's file and thumbnail, which are otherwise deleted.
-    #[arg(long)]
-    keep_files: bool,
     /// Mention a user. It can be repeated, and replaces the message's mentions.
     #[arg(long, value_name = "USER", value_parser = names::checked)]
     mention: Vec<String>,
@@ -51,9 +40,6 @@ pub(crate) struct Delete {
     /// Delete the message for everyone. Without this, it disappears only from your own devices.
     #[arg(long)]
     everyone: bool,
-    /// Keep the file and thumbnail of your message, which `--everyone` otherwise deletes.
-    #[arg(long, requires = "everyone")]
-    keep_files: bool,
 }
 
 #[derive(Args, Debug)]
@@ -101,49 +87,24 @@ pub(crate) async fn edit(
     Edit {
         message,
         text,
-        keep_files,
         mention,
     }: Edit,
 ) -> Result<(), Failure> {
     let content = Content::text(send::typed_text(&text)?);
     run(global, &message, "edited", async |client, with| {
-        let msg_id = message.msg_id;
-        let files = client.message_files(with, msg_id).await?;
         let mut mentions = Vec::new();
         for name in &mention {
             mentions.push(names::any_user(client, name).await?);
         }
-        let edit = client.edit_keeping_files(with, msg_id, content, &mentions);
-        let sent = edit.await.map_err(failure)?;
-        if !keep_files {
-            media::delete_unused(client, &files).await;
-        } else if !files.is_empty() {
-            let shown = wait_for_edit(client, with, msg_id, sent.ts_ms);
-            drop(tokio::time::timeout(HISTORY_LAG, shown).await);
-        }
-        Ok(sent)
+        let edit = client.edit(with, message.msg_id, content, &mentions);
+        edit.await.map_err(failure)
     })
     .await
 }
 
-/// Waits until the history shows an edit. Before that, the next command would find the kept files in the
-/// message, and delete them.
-async fn wait_for_edit(client: &Client, with: ConversationId, msg_id: i64, edited_ms: u64) {
-    let from = HistoryFrom::Before(msg_id.saturating_add(1));
-    while let Ok(page) = client.history(with, from, 1).await
-        && (page.events.iter()).any(|it| it.msg_id == msg_id && it.edited_ms < edited_ms)
-    {
-        tokio::time::sleep(HISTORY_POLL).await;
-    }
-}
-
 pub(crate) async fn delete(
     global: &Global,
-    Delete {
-        message,
-        everyone,
-        keep_files,
-    }: Delete,
+    Delete { message, everyone }: Delete,
 ) -> Result<(), Failure> {
     let done = if everyone {
         "deleted for everyone"
@@ -152,39 +113,14 @@ pub(crate) async fn delete(
     };
     run(global, &message, done, async |client, with| {
         let msg_id = message.msg_id;
-        match (everyone, keep_files) {
-            (false, _) => client.delete_for_me(with, msg_id).await.map_err(failure),
-            (true, true) => client
-                .delete_for_everyone_keeping_files(with, msg_id)
-                .await
-                .map_err(failure),
-            (true, false) => Box::pin(delete_with_files(global, client, with, msg_id)).await,
-        }
+        let sent = if everyone {
+            client.delete_for_everyone(with, msg_id).await
+        } else {
+            client.delete_for_me(with, msg_id).await
+        };
+        sent.map_err(failure)
     })
     .await
-}
-
-async fn delete_with_files(
-    global: &Global,
-    client: &Client,
-    with: ConversationId,
-    msg_id: i64,
-) -> Result<Sent, Failure> {
-    if let Some(group) = with.group()
-        && client.group(group).await.is_ok_and(|it| it.epoch > 0)
-    {
-        if let Some(sent) = e2ee::delete(global, group, msg_id).await? {
-            return Ok(sent);
-        }
-        output::remark(
-            "warning: the message is encrypted, and this device has no keys, is revoked or is in use, so a file that it has stays: `chatctl media delete` removes it",
-        );
-    }
-    let files = client.message_files(with, msg_id).await?;
-    let deletion = client.delete_for_everyone_keeping_files(with, msg_id);
-    let sent = deletion.await.map_err(failure)?;
-    media::delete_unused(client, &files).await;
-    Ok(sent)
 }
 
 pub(crate) async fn react(

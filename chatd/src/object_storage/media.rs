@@ -21,7 +21,7 @@ mod requests;
 mod signature;
 pub(crate) mod store;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use chat_proto::{
@@ -69,7 +69,8 @@ pub(crate) struct Media {
     file_bytes: u64,
     quota_bytes: u64,
     upload_timeout_ms: u64,
-    expires_with_messages: bool,
+    /// The setting `media.expire_with_messages`.
+    pub(crate) expires_with_messages: bool,
     url_lifetime_s: u64,
     requests: Arc<Semaphore>,
     transfers: Arc<Semaphore>,
@@ -142,6 +143,15 @@ impl Media {
     /// Whether the node has a store.
     pub(crate) const fn is_on(&self) -> bool {
         self.store.is_some()
+    }
+
+    pub(crate) const fn upload_timeout(&self) -> Duration {
+        Duration::from_millis(self.upload_timeout_ms)
+    }
+
+    /// Whether a file is gone for its user and for those who have its URL. A report may still keep it.
+    fn is_gone(&self, file: &MediaFile) -> bool {
+        file.is_deleted() || self.expires_with_messages && file.is_unused()
     }
 
     /// Whether every node can continue an upload within a part.

@@ -214,7 +214,7 @@ settings! {{
         url_lifetime_s: u64 = "3600", "s", range(1, 604_800);
         /// An upload that is not finished within this time is removed.
         upload_timeout_s: u64 = "86400", "s", range(1, 2_592_000);
-        /// Whether a file that its user has sent is deleted once retention has passed its last message, or its only group is deleted.
+        /// Whether a file that its user has sent is deleted once nothing names it.
         expire_with_messages: bool = "true", "", words("true or false");
     }
 

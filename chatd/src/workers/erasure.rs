@@ -123,6 +123,16 @@ impl Cluster for Eraser {
 }
 
 impl Eraser {
+    /// A handle for the steps that only call shards.
+    pub(crate) fn without_media(caller: &Caller) -> Self {
+        Self {
+            caller: caller.clone(),
+            membership: None,
+            media: None,
+            deadline: Duration::ZERO,
+        }
+    }
+
     /// A clone with another caller. Procedures need a pinned one, to fail rather than miss half of the doubled shards.
     fn with_caller(&self, caller: Caller) -> Self {
         Self {
@@ -223,12 +233,7 @@ impl Eraser {
 /// Hides the data of these erasures in a restored cluster, which then finishes them as usual. It skips
 /// those that the restored state has finished, and may be repeated.
 pub(crate) async fn reapply(caller: &Caller, list: Vec<Listed>) -> Result<(), Refusal> {
-    let eraser = Eraser {
-        caller: caller.clone(),
-        membership: None,
-        media: None,
-        deadline: Duration::ZERO,
-    };
+    let eraser = Eraser::without_media(caller);
     for listed in list {
         let erasure = Erasure {
             id: listed.id,

@@ -82,9 +82,7 @@ pub(crate) struct State {
     /// Fingerprints of the last welcomes, so that a replayed one cannot bring back old keys.
     #[prost(bytes = "vec", repeated, tag = "16")]
     used_welcomes: Vec<Vec<u8>>,
-    /// The addresses of the files that accepted edits and deletions have dropped, until they are deleted.
-    #[prost(string, repeated, tag = "17")]
-    pub(crate) dropped_files: Vec<String>,
+    // Earlier versions have used the tag 17.
     /// The last place in the group's log for which `sync` has waited, so that it waits only once for an
     /// event that never comes.
     #[prost(uint64, tag = "18")]
@@ -127,9 +125,7 @@ pub(crate) struct OwnMessage {
     /// The id that the server assigned, or 0.
     #[prost(int64, tag = "4")]
     pub(crate) msg_id: i64,
-    /// The addresses of the files to delete once this edit is accepted.
-    #[prost(string, repeated, tag = "5")]
-    pub(crate) dropped_files: Vec<String>,
+    // Earlier versions have used the tag 5.
     /// The root of the message's thread, or 0. It travels outside the ciphertext.
     #[prost(int64, tag = "6")]
     pub(crate) thread: i64,
@@ -246,7 +242,7 @@ impl Conversation {
         }
     }
 
-    pub(crate) fn accept_own(&mut self, mut own: OwnMessage, msg_id: i64) {
+    pub(crate) fn accept_own(&mut self, own: OwnMessage, msg_id: i64) {
         // The event of an abandoned message precedes this one, or never comes.
         for abandoned in self
             .state
@@ -258,7 +254,6 @@ impl Conversation {
         }
         self.accepted
             .extend(own.plaintext_id().map(|id| (id, msg_id)));
-        self.state.dropped_files.append(&mut own.dropped_files);
         self.state.sent.push(OwnMessage { msg_id, ..own });
     }
 

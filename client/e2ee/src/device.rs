@@ -6,7 +6,6 @@ mod catch_up;
 mod commits;
 pub(crate) mod direct;
 pub(crate) mod embedded;
-mod files;
 mod finding;
 mod groups;
 mod opening;
@@ -91,18 +90,6 @@ impl Device {
     pub(crate) fn log(&self, group: GroupId) -> Result<Vec<(Entry, Album)>, Error> {
         let log = self.load(group)?.state.log;
         self.store.folder()?.entries(group, &log, 0, log.bytes)
-    }
-
-    /// Deletes the files that the user's deletions and edits have left without a message.
-    async fn delete_dropped_files(&self, conversation: &mut Conversation) -> Result<(), Error> {
-        let stored = &mut conversation.state.dropped_files;
-        if stored.is_empty() {
-            return Ok(());
-        }
-        let files: Vec<_> = stored.iter().filter_map(|it| it.parse().ok()).collect();
-        self.client.delete_files(&files).await?;
-        stored.clear();
-        self.save(conversation)
     }
 
     /// Sets how long a call waits for other devices: to be added by one, or to win against their commits.

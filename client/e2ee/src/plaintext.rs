@@ -36,13 +36,12 @@ pub(crate) fn check(plaintext: &frame::MlsPlaintext) -> Result<(), Error> {
     }
 }
 
-/// A message, an edit or a reaction before encryption. The server sees none of it but its thread.
+/// A message, an edit or a reaction before encryption. The server sees only its thread, its files and the target of an edit.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plaintext {
     pub(crate) frame: frame::MlsPlaintext,
     /// The root of the message's thread, or 0.
     pub(crate) thread: i64,
-    keeps_files: bool,
 }
 
 impl Plaintext {
@@ -60,8 +59,7 @@ impl Plaintext {
         Self::new(Content::text(text))
     }
 
-    /// Replaces the content of one of the user's own messages. Sending it deletes the user's files that
-    /// only the old content names.
+    /// Replaces the content of one of the user's own messages.
     #[must_use]
     pub fn edit(msg_id: i64, content: Content) -> Self {
         let edited = frame::Edited {
@@ -82,25 +80,6 @@ impl Plaintext {
     pub const fn content(&self) -> Option<&frame::Content> {
         match &self.frame.what {
             Some(What::Message(message)) => message.content.as_ref(),
-            _ => None,
-        }
-    }
-
-    /// Makes an edit delete no file.
-    #[must_use]
-    pub const fn keeping_files(mut self) -> Self {
-        self.keeps_files = true;
-        self
-    }
-
-    /// The target and the new content of an edit that deletes the files that it drops.
-    pub(crate) fn replacement(&self) -> Option<(i64, Option<&frame::Content>)> {
-        match &self.frame.what {
-            Some(What::Operation(frame::Operation {
-                target,
-                kind: Some(Kind::Edited(edited)),
-                ..
-            })) if !self.keeps_files => Some((*target, edited.content.as_ref())),
             _ => None,
         }
     }
@@ -147,7 +126,6 @@ impl Plaintext {
                 attachment: None,
             },
             thread: 0,
-            keeps_files: false,
         }
     }
 

@@ -1,12 +1,11 @@
 //! What the crate `chat-e2ee` needs from the client: its device, and a way to send ciphertext.
 
-use bytes::Bytes;
 use chat_wire::{
     frame,
     ids::{ClientId, DeviceId, GroupId},
 };
 
-use crate::{Client, Pending, SendError, Target};
+use crate::{Client, Pending, SendError};
 
 impl Client {
     /// The number of the session's device.
@@ -42,14 +41,7 @@ impl Client {
         encrypted: frame::Encrypted,
         silent: bool,
     ) -> Result<Pending, SendError> {
-        let send = chat_proto::frame::Send {
-            client_msg_id: Bytes::copy_from_slice(&id.0),
-            to: Some(Target::Group(group).to_frame()),
-            content: Some(chat_proto::frame::content::Kind::Encrypted(encrypted).into()),
-            silent,
-            thread: root,
-            ..Default::default()
-        };
+        let send = super::internal::encrypted_send(root, id, group, encrypted, silent);
         super::internal::send(self, id, send).await
     }
 }

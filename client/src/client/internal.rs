@@ -1,12 +1,14 @@
 //! The session with the current frames, for `chat-app`. Nothing here is a stable API.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
+use bytes::Bytes;
 use chat_net::trust::VerifyChain;
 use chat_proto::frame::{self, Body};
+use chat_proto::media::{Address, PATH};
 use chat_wire::{
-    frame::MediaReference,
-    ids::{ClientId, UserId},
+    frame::{MediaReference, MlsPlaintext, mls_plaintext::What, operation::Kind},
+    ids::{ClientId, GroupId, UserId},
 };
 
 use crate::{
@@ -16,7 +18,8 @@ use crate::{
 
 pub use crate::extras::{decode_plaintext, encode_plaintext, join_content, join_event};
 use crate::{
-    Client, Config, ConnectError, DetailedEvent, Events, Options, Pending, RequestError, SendError,
+    Client, Config, ConnectError, DetailedEvent, Events, Extras, Options, Pending, RequestError,
+    SendError, Target,
 };
 
 /// Starts a client without waiting for WELCOME, which the returned future does. A session of anyone but `user`
@@ -122,6 +125,39 @@ pub async fn send(client: &Client, id: ClientId, send: frame::Send) -> Result<Pe
     client
         .queue_frame(id, Box::new(send), permit.map_err(|_| SendError::Closed)?)
         .await
+}
+
+/// The SEND of a ciphertext, in the thread of the message `root` unless that is 0.
+#[must_use]
+pub fn encrypted_send(
+    root: i64,
+    id: ClientId,
+    group: GroupId,
+    encrypted: frame::Encrypted,
+    silent: bool,
+) -> frame::Send {
+    frame::Send {
+        client_msg_id: Bytes::copy_from_slice(&id.0),
+        to: Some(Target::Group(group).to_frame()),
+        content: Some(frame::content::Kind::Encrypted(encrypted).into()),
+        silent,
+        thread: root,
+        ..Default::default()
+    }
+}
+
+/// Tells the server which files the plaintext of an encrypted SEND names, and which message it edits.
+pub fn declare(send: &mut frame::Send, plaintext: &MlsPlaintext, extras: &Extras) {
+    let encoded = encode_plaintext(plaintext.clone(), extras);
+    let files = BTreeSet::from_iter(Address::all_in(&encoded));
+    let replaces = match &plaintext.what {
+        Some(What::Operation(it)) if matches!(it.kind, Some(Kind::Edited(_))) => it.target,
+        _ => 0,
+    };
+    send.declaration = (replaces != 0 || !files.is_empty()).then(|| {
+        let files = files.iter().map(|it| format!("{PATH}{it}")).collect();
+        Box::new(frame::Declaration { files, replaces })
+    });
 }
 
 /// Converts an event of an answer.

@@ -8,10 +8,7 @@ use chat_wire::{
     ids::{ConversationId, UserId},
 };
 
-use super::{
-    files::{AcceptedEdit, addresses, addresses_of},
-    requests::done,
-};
+use super::requests::done;
 use crate::{Client, Content, RequestError, Target};
 
 impl Client {
@@ -25,39 +22,11 @@ impl Client {
         }
     }
 
-    /// Replaces the content and the mentions of one's own message, and then deletes the user's files
-    /// that only the old content names. It succeeds once the message has changed, and logs a warning
-    /// if the files then cannot be deleted.
+    /// Replaces the content and the mentions of one's own message.
     ///
     /// # Errors
     /// [`RequestError`]: NOT_ALLOWED for another user's message, MESSAGE_DELETED for a deleted one.
     pub async fn edit(
-        &self,
-        conversation: ConversationId,
-        msg_id: i64,
-        content: Content,
-        mentions: &[UserId],
-    ) -> Result<frame::Sent, RequestError> {
-        let mut files = self.message_files(conversation, msg_id).await?;
-        let mut kept = addresses(Some(&content.clone().into_frame()));
-        // A `Content` cannot name further files, so an edit of the caption must not delete them.
-        if files.iter().any(|it| kept.contains(it)) && files.iter().any(|it| !kept.contains(it)) {
-            let old = self.message(conversation, msg_id).await?;
-            let further = old.iter().flat_map(|it| &it.extras.more_files);
-            kept.extend(further.flat_map(addresses_of));
-        }
-        files.retain(|it| !kept.contains(it));
-        let edit = self.edit_keeping_files(conversation, msg_id, content, mentions);
-        let sent = edit.await?;
-        self.delete_dropped_files(&files).await;
-        Ok(sent)
-    }
-
-    /// Like [`Client::edit`], but deletes no file.
-    ///
-    /// # Errors
-    /// [`RequestError`].
-    pub async fn edit_keeping_files(
         &self,
         conversation: ConversationId,
         msg_id: i64,
@@ -71,38 +40,14 @@ impl Client {
             content: Some(content.into_frame()),
             mentions: mentions.iter().map(|user| user.0).collect(),
         };
-        let files = self.dropped_files(edit.content.as_ref(), None);
-        let sent = (self.operate(|op_id| Body::Edit(frame::Edit { op_id, ..edit }.into()))).await?;
-        self.handle.recent_edits.push(AcceptedEdit {
-            message: (conversation, msg_id),
-            edited_ms: sent.ts_ms,
-            files,
-        });
-        Ok(sent)
+        (self.operate(|op_id| Body::Edit(frame::Edit { op_id, ..edit }.into()))).await
     }
 
-    /// Deletes one's own message, or as an admin any message of the group, for all who have it. The
-    /// user's file and thumbnail in the user's own message are deleted too, unless the message is encrypted.
-    /// It succeeds once the message is deleted, and logs a warning if the files then cannot be deleted.
+    /// Deletes one's own message, or as an admin any message of the group, for all who have it.
     ///
     /// # Errors
     /// [`RequestError`].
     pub async fn delete_for_everyone(
-        &self,
-        conversation: ConversationId,
-        msg_id: i64,
-    ) -> Result<frame::Sent, RequestError> {
-        let files = self.message_files(conversation, msg_id).await?;
-        let sent = self.delete(conversation.0, msg_id, true).await?;
-        self.delete_dropped_files(&files).await;
-        Ok(sent)
-    }
-
-    /// Like [`Client::delete_for_everyone`], but deletes no file.
-    ///
-    /// # Errors
-    /// [`RequestError`].
-    pub async fn delete_for_everyone_keeping_files(
         &self,
         conversation: ConversationId,
         msg_id: i64,

@@ -66,6 +66,7 @@ async function send(group: EncryptedGroup, { id, body }: Queued): Promise<Confir
         content: { kind: { case: "encrypted", value: { scheme: SCHEME, data, epoch } } },
         silent: body.case !== "send" || body.value.silent,
         thread: body.case === "send" ? body.value.thread : 0n,
+        declaration: declare(plaintext, body.case === "edit" ? body.value.msgId : 0n),
       } as const;
       return { ...expect(await host.request({ case: "send", value }), "sent"), unreadableBy };
     } catch (error) {
@@ -77,6 +78,13 @@ async function send(group: EncryptedGroup, { id, body }: Queued): Promise<Confir
       await repair(group, { mustSend: true });
     }
   }
+}
+
+/** What the server needs to keep the files of a message for as long as the message. The keys are not part of it. */
+function declare(plaintext: Uint8Array, replaces: bigint): { files: string[]; replaces: bigint } | undefined {
+  const named = new TextDecoder().decode(plaintext).matchAll(/media(?:\\?\/|%2[Ff])([0-9a-f]{64})/g);
+  const files = [...new Set([...named].map(([, address]) => `/v1/media/${address ?? ""}`))];
+  return files.length > 0 || replaces ? { files, replaces } : undefined;
 }
 
 /** Stores the ciphertext and the ratchet's next state in one write, so that no key is ever used twice. */

@@ -1,62 +1,12 @@
-/** Finds and deletes the files that a deletion or an edit takes out of one of the user's messages. */
+/** Finds the uploaded files that a message names. */
 
 import type { Requester } from "../cipher.js";
-import { ErrorCode, type ChatError } from "../errors.js";
+import type { ChatError } from "../errors.js";
 import { expect } from "../frames.js";
-import type { Content, Event } from "../gen/chat_pb.js";
-import { firstMessageIdAt } from "../ids.js";
-import type { Queued } from "../storage/records.js";
+import type { Content } from "../gen/chat_pb.js";
 
-/** How long a message that was just sent may take to appear in its sender's history. */
-const HISTORY_LAG_MS = 5_000;
 /** The address in a file's URL: its user, its id and its secret. The key of an encrypted file follows as a fragment. */
 const ADDRESS = /\/v1\/media\/([0-9a-f]{64})(#|$)/;
-
-/** An edit of this device that the server has accepted, and that the history may not show yet. */
-export interface AcceptedEdit {
-  readonly conversation: bigint;
-  readonly msgId: bigint;
-  readonly editedMs: bigint;
-  readonly content: Content | undefined;
-}
-
-/** The addresses of the user's own files that the message has now, and will not have after this operation. */
-export async function droppedFiles(
-  request: Requester,
-  { body }: Queued,
-  user: bigint,
-  nowMs: number,
-  edits: readonly AcceptedEdit[],
-): Promise<string[]> {
-  if (body.case !== "edit" && body.case !== "delete") return [];
-  const { conversation, msgId } = body.value;
-  const isRecent =
-    msgId >= firstMessageIdAt(nowMs - HISTORY_LAG_MS) && msgId < firstMessageIdAt(nowMs + HISTORY_LAG_MS);
-  const value = { conversation, from: { case: "before", value: msgId + 1n }, limit: 1 } as const;
-  let event: Event | undefined;
-  for (let pauseMs = 5; ; pauseMs *= 2) {
-    const answer = await request({ case: "history", value }).catch(ignoreFinal);
-    event = answer && expect(answer, "historyPage").events.find((it) => it.msgId === msgId);
-    if (!answer || event || !isRecent || pauseMs > HISTORY_LAG_MS) break;
-    await new Promise((resolve) => setTimeout(resolve, pauseMs));
-  }
-  if (event?.sender !== user || event.deleted || event.what.case !== "message") return [];
-  const kept = body.case === "edit" ? addresses(body.value.content) : [];
-  const edit = edits.filter((it) => it.conversation === conversation && it.msgId === msgId).at(-1);
-  const { content } = edit && edit.editedMs >= event.editedMs ? edit : event.what.value;
-  return addresses(content).filter((it) => numberAt(it, 0) === user && !kept.includes(it));
-}
-
-export async function deleteFiles(request: Requester, files: readonly string[]): Promise<void> {
-  for (const address of files) {
-    const id = numberAt(address, 1);
-    if (!(await isStored(request, address))) continue;
-    await request({ case: "mediaDelete", value: { id } }).catch((error: ChatError) => {
-      // The file is already unreachable, and the server removes its bytes when the store is back.
-      if (error.code !== ErrorCode.STORAGE_UNAVAILABLE) throw error;
-    });
-  }
-}
 
 /** Whether the server has all of the user's own files that a content names. */
 export async function hasFiles(request: Requester, content: Content | undefined, user: bigint): Promise<boolean> {

@@ -25,7 +25,6 @@ import {
   type Queued,
 } from "../storage/records.js";
 import { inOrder, type ChatStorage } from "../storage/storage.js";
-import { deleteFiles, droppedFiles, type AcceptedEdit } from "./files.js";
 import type { Publish, Revision } from "./messages.js";
 import { refuseIds, suspectNames } from "./names.js";
 import { withinRateLimit, type Session } from "./session.js";
@@ -34,8 +33,6 @@ import { withinRateLimit, type Session } from "./session.js";
 const MAX_WINDOW = 16;
 /** Requests of the whole queue that may be unanswered at once. */
 const MAX_IN_FLIGHT = 64;
-/** Accepted edits that are remembered, so that the next operation on their message finds its current files. */
-const MAX_RECENT_EDITS = 64;
 
 /** The queue of one conversation. */
 interface Lane {
@@ -59,7 +56,6 @@ export class SendQueue {
   /** The items whose records are being rewritten. Their lanes wait for that. */
   readonly #held = new Set<Queued>();
   readonly #revisions = inOrder();
-  #recentEdits: readonly AcceptedEdit[] = [];
   #lastWrite: Promise<void> | undefined;
   #inFlight = 0;
   #session: Session | undefined;
@@ -217,22 +213,7 @@ export class SendQueue {
       if (cipher) maxWindow = 1;
       else if (filesOf(item).some((it) => (it.url + it.thumbnailUrl).includes("#chatd-key=")))
         refuse(ErrorCode.INVALID_ARGUMENT, "the URL has a file's key: send it only to an encrypted group");
-      if (item.files === "unknown") {
-        const request = cipher ? (body: BodyInit) => cipher.request(body, direct) as Promise<Body> : direct;
-        const files = await droppedFiles(request, item, session.user, this.serverNow(), this.#recentEdits);
-        if (session !== this.#session) return;
-        // The message no longer names its files once the operation is applied.
-        if (files.length > 0) await this.#store({ ...item, files });
-        item.files = files;
-      }
-      const answer = cipher ? await cipher.send(to, item) : expect(await session.request(item.body), "sent");
-      if (item.body.case === "edit") {
-        const { conversation, msgId, content } = item.body.value;
-        const edit = { conversation, msgId, content, editedMs: answer.tsMs };
-        this.#recentEdits = [...this.#recentEdits, edit].slice(-MAX_RECENT_EDITS);
-      }
-      if (item.files) await this.#deleteFiles(direct, item.files);
-      sent = answer;
+      sent = cipher ? await cipher.send(to, item) : expect(await session.request(item.body), "sent");
     } catch (thrown) {
       error = toFailure(thrown, ErrorCode.INVALID_ARGUMENT, "the message cannot be sent");
     }
@@ -264,15 +245,6 @@ export class SendQueue {
   async #store(item: Queued): Promise<void> {
     await this.storage.put(queueKey(item.id), writeQueued(item)).catch((thrown: unknown) => {
       throw new ChatError(storageFailure(thrown));
-    });
-  }
-
-  /** A final failure is only reported, because a rejection would tell the caller that the message is unchanged. */
-  async #deleteFiles(request: Requester, files: readonly string[]): Promise<void> {
-    await deleteFiles(request, files).catch((error: ChatError) => {
-      if (error.retryable) throw error;
-      const message = `the message has changed, but its files were not deleted: ${error.message}`;
-      this.publish({ type: "error", error: { code: error.code, message } });
     });
   }
 

@@ -17,7 +17,7 @@ import type { Message as Message$1 } from "@bufbuild/protobuf";
  * Describes the file chat.proto.
  */
 export const file_chat: GenFile = /*@__PURE__*/
-  fileDesc("\n\nchat.proto\u0012\u0007chat.v1\"%c6!\n\u0005Frame\u0012\u000b\n\u0003req\u0018\u0001 \u0001(\r\u0012\u001f\n\u0005hello\u0018\u0002 \u0001(\u000b2\u000e.chat.v1.HelloH\u0000\u0012!\n\u0006credit\u0018\u0003 \u0001(\u000b2\u000f.chat.v1.CreditH\u0000\u0012\u001d\n\u0004ping\u0018\u0004 \u0001(\u000b2\r.chat.v1.PingH\u0000\u0012!\n\u0006reauth\u0018\u0005 \u0001(\u000b2\u000f.chat.v1.ReauthH\u0000\u0012#\n\u0007welcome\u0018\u0006 \u0001(\u000b2\u0010.chat.v1.WelcomeH\u0000\u0012#\n\u0007resumed\u0018\u0007 \u0001(\u000b2\u0010.chat.v1.ResumedH\u0000\u0012\u001b\n\u0003gap\u0018\b \u0001(\u000b2\f.chat.v1.GapH\u0000\u0012%25\n\breplaced\u0018\t \u0001(\u000b2\u0011.chat.v1.ReplacedH\u0000\u0012\u001d\n\u0004pong\u0018\n \u0001(\u000b2\r.chat.v1.PongH\u0000\u00120\n\u000etoken_expiring\u0018\u000b \u0001(\u000b2\u0016.chat.v1.TokenExpiringH\u0000\u0012!\n\u0006goaway\u0018\f \u0001(\u000b2\u000f.chat.v1.GoawayH\u0000\u0012\u001f\n\u0005error\u0018\r \u0001(\u000b2\u000e.chat.v1.ErrorH\u0000\u0012\u001d\n\u0004send\u0018\u0010 \u0001(\u000b2\r.chat.v1.SendH\u0000\u0012\u001b\n\u0003ack\u0018\u0011 \u0001(\u000b2\f.chat.v1.AckH\u0000\u0012\u001d\n\u0004mark\u0018\u0012 \u0001(\u000b2\r.chat.v1.MarkH\u0000\u0012\"\n\u0005marks\u0018\u0013 \u0001(\u000b2\u0011.chat.v1.MarksGetH\u0000\u0012&\n\u0007history\u0018\u0014 \u0001(\u000b2\u0013.chat.v1.HistoryGetH\u0000\u00122\n\rconversations\u0018\u0015 \u0001(\u000b2\u0019.chat.v1.ConversationsGetH\u0000\u0012\u001d\n\u0004sent\u0018\u0018 \u0001(\u000b2\r.chat.v1.SentH\u0000\u0012$\n\u0005event\u0018\u0019 \u0001(\u000b2\u0013.chat.v1.EventBatchH\u0000\u0012#\n\u0007receipt\u0018\u001a \u0001(\u000b2\u0010.chat.v1.ReceiptH\u0000\u0012(\n\nmarks_page\u0018\u001b \u0001(\u000b2\u0012.chat.v1.MarksPageH\u0000\u0012,\n\fhistory_page\u0018\u001c \u0001(\u000b2\u0014.chat.v1.HistoryPageH\u0000\u00128\n\u0012conversations_page\u0018\u001d \u0001(\u000b2\u001a.chat.v1.ConversationsPageH\u0000\u0012,\n\fgroup_create\u0018  \u0001(\u000b2\u0014.chat.v1.GroupCreateH\u0000\u0012,\n\fgroup_update\u0018! \u0001(\u000b2\u0014.chat.v1.GroupUpdateH\u0000\u0012&\n\tgroup_add\u0018\" \u0001(\u000b2\u0011.chat.v1.GroupAddH\u0000\u0012,\n\fgroup_remove\u0018# \u0001(\u000b2\u0014.chat.v1.GroupRemoveH\u0000\u0012*\n\u000bgroup_leave\u0018$ \u0001(\u000b2\u0013.chat.v1.GroupLeaveH\u0000\u0012(\n\ngroup_role\u0018%25 \u0001(\u000b2\u0012.chat.v1.GroupRoleH\u0000\u0012&\n\tgroup_get\u0018& \u0001(\u000b2\u0011.chat.v1.GroupGetH\u0000\u0012&\n\u0007members\u0018' \u0001(\u000b2\u0013.chat.v1.MembersGetH\u0000\u0012*\n\u000bgroup_state\u0018, \u0001(\u000b2\u0013.chat.v1.GroupStateH\u0000\u0012,\n\fmembers_page\u0018- \u0001(\u000b2\u0014.chat.v1.MembersPageH\u0000\u00128\n\u0012presence_subscribe\u00180 \u0001(\u000b2\u001a.chat.v1.PresenceSubscribeH\u0000\u0012%25\n\bpresence\u00181 \u0001(\u000b2\u0011.chat.v1.PresenceH\u0000\u0012!\n\u0006typing\u00182 \u0001(\u000b2\u000f.chat.v1.TypingH\u0000\u0012\u001d\n\u0004done\u00183 \u0001(\u000b2\r.chat.v1.DoneH\u0000\u0012\u001d\n\u0004edit\u0018< \u0001(\u000b2\r.chat.v1.EditH\u0000\u0012!\n\u0006delete\u0018= \u0001(\u000b2\u000f.chat.v1.DeleteH\u0000\u0012\u001f\n\u0005react\u0018> \u0001(\u000b2\u000e.chat.v1.ReactH\u0000\u0012\u001f\n\u0005block\u0018? \u0001(\u000b2\u000e.chat.v1.BlockH\u0000\u0012&\n\u0007blocked\u0018@ \u0001(\u000b2\u0013.chat.v1.BlockedGetH\u0000\u0012,\n\fblocked_page\u0018A \u0001(\u000b2\u0014.chat.v1.BlockedPageH\u0000\u0012&\n\u0007devices\u0018B \u0001(\u000b2\u0013.chat.v1.DevicesGetH\u0000\u0012,\n\fdevices_page\u0018C \u0001(\u000b2\u0014.chat.v1.DevicesPageH\u0000\u0012.\n\rdevice_revoke\u0018D \u0001(\u000b2\u0015.chat.v1.DeviceRevokeH\u0000\u0012*\n\u000bprofile_set\u0018E \u0001(\u000b2\u0013.chat.v1.ProfileSetH\u0000\u0012(\n\bprofiles\u0018F \u0001(\u000b2\u0014.chat.v1.ProfilesGetH\u0000\u0012.\n\rprofiles_page\u0018G \u0001(\u000b2\u0015.chat.v1.ProfilesPageH\u0000\u00123\n\u0010account_data_set\u0018H \u0001(\u000b2\u0017.chat.v1.AccountDataSetH\u0000\u0012/\n\faccount_data\u0018I \u0001(\u000b2\u0017.chat.v1.AccountDataGetH\u0000\u00125\n\u0011account_data_page\u0018J \u0001(\u000b2\u0018.chat.v1.AccountDataPageH\u0000\u0012,\n\fmedia_create\u0018N \u0001(\u000b2\u0014.chat.v1.MediaCreateH\u0000\u0012,\n\fmedia_upload\u0018O \u0001(\u000b2\u0014.chat.v1.MediaUploadH\u0000\u0012,\n\fmedia_finish\u0018P \u0001(\u000b2\u0014.chat.v1.MediaFinishH\u0000\u0012,\n\fmedia_delete\u0018Q \u0001(\u000b2\u0014.chat.v1.MediaDeleteH\u0000\u0012(\n\nmedia_list\u0018R \u0001(\u000b2\u0012.chat.v1.MediaListH\u0000\u0012(\n\nmedia_page\u0018S \u0001(\u000b2\u0012.chat.v1.MediaPageH\u0000\u00120\n\u000epush_subscribe\u0018K \u0001(\u000b2\u0016.chat.v1.PushSubscribeH\u0000\u00124\n\u0010push_unsubscribe\u0018L \u0001(\u000b2\u0018.chat.v1.PushUnsubscribeH\u0000\u0012(\n\ngroup_head\u0018M \u0001(\u000b2\u0012.chat.v1.GroupHeadH\u0000\u00123\n\u0010key_packages_put\u0018T \u0001(\u000b2\u0017.chat.v1.KeyPackagesPutH\u0000\u00129\n\u0013key_packages_stored\u0018U \u0001(\u000b2\u001a.chat.v1.KeyPackagesStoredH\u0000\u00127\n\u0012key_packages_claim\u0018V \u0001(\u000b2\u0019.chat.v1.KeyPackagesClaimH\u0000\u0012;\n\u0014key_packages_claimed\u0018W \u0001(\u000b2\u001b.chat.v1.KeyPackagesClaimedH\u0000\u0012(\n\nmls_commit\u0018X \u0001(\u000b2\u0012.chat.v1.MlsCommitH\u0000\u0012$\n\bmls_join\u0018Y \u0001(\u000b2\u0010.chat.v1.MlsJoinH\u0000\u0012-\n\u000bmls_devices\u0018Z \u0001(\u000b2\u0016.chat.v1.MlsDevicesGetH\u0000\u00123\n\u0010mls_devices_page\u0018[ \u0001(\u000b2\u0017.chat.v1.MlsDevicesPageH\u0000\u0012,\n\fvoice_listen\u0018\\ \u0001(\u000b2\u0014.chat.v1.VoiceListenH\u0000\u0012.\n\rfloor_request\u0018] \u0001(\u000b2\u0015.chat.v1.FloorRequestH\u0000\u0012.\n\rfloor_release\u0018^ \u0001(\u000b2\u0015.chat.v1.FloorReleaseH\u0000\u0012\u001f\n\u0005floor\u0018_ \u0001(\u000b2\u000e.chat.v1.FloorH\u0000\u0012\u001f\n\u0005voice\u0018` \u0001(\u000b2\u000e.chat.v1.VoiceH\u0000\u0012.\n\u000bpermissions\u0018d \u0001(\u000b2\u0017.chat.v1.PermissionsGetH\u0000\u00122\n\u000fapp_permissions\u0018e \u0001(\u000b2\u0017.chat.v1.AppPermissionsH\u0000\u00122\n\u000fgroup_configure\u0018f \u0001(\u000b2\u0017.chat.v1.GroupConfigureH\u0000\u0012(\n\ngroup_join\u0018g \u0001(\u000b2\u0012.chat.v1.GroupJoinH\u0000\u0012!\n\u0006report\u0018h \u0001(\u000b2\u000f.chat.v1.ReportH\u0000\u00120\n\u000egroup_sanction\u0018i \u0001(\u000b2\u0016.chat.v1.GroupSanctionH\u0000\u0012*\n\tsanctions\u0018j \u0001(\u000b2\u0015.chat.v1.SanctionsGetH\u0000\u00120\n\u000esanctions_page\u0018k \u0001(\u000b2\u0016.chat.v1.SanctionsPageH\u0000\u0012!\n\u0006search\u0018l \u0001(\u000b2\u000f.chat.v1.SearchH\u0000\u0012*\n\u000bsearch_page\u0018m \u0001(\u000b2\u0013.chat.v1.SearchPageH\u0000\u0012&\n\u0007threads\u0018n \u0001(\u000b2\u0013.chat.v1.ThreadsGetH\u0000\u0012,\n\fthreads_page\u0018o \u0001(\u000b2\u0014.chat.v1.ThreadsPageH\u0000\u0012$\n\u0006thread\u0018p \u0001(\u000b2\u0012.chat.v1.ThreadGetH\u0000\u0012*\n\u000bthread_page\u0018q \u0001(\u000b2\u0013.chat.v1.ThreadPageH\u0000\u0012*\n\u000bthread_mark\u0018r \u0001(\u000b2\u0013.chat.v1.ThreadMarkH\u0000\u0012\u001b\n\u0003pin\u0018s \u0001(\u000b2\f.chat.v1.PinH\u0000\u0012 \n\u0004pins\u0018t \u0001(\u000b2\u0010.chat.v1.PinsGetH\u0000\u0012&\n\tpins_page\u0018u \u0001(\u000b2\u0011.chat.v1.PinsPageH\u0000\u0012$\n\u0006unread\u0018v \u0001(\u000b2\u0012.chat.v1.UnreadGetH\u0000\u0012,\n\funread_total\u0018w \u0001(\u000b2\u0014.chat.v1.UnreadTotalH\u0000\u00123\n\u000eunread_threads\u0018x \u0001(\u000b2\u0019.chat.v1.UnreadThreadsGetH\u0000\u00129\n\u0013unread_threads_page\u0018y \u0001(\u000b2\u001a.chat.v1.UnreadThreadsPageH\u0000\u0012*\n\treactions\u0018z \u0001(\u000b2\u0015.chat.v1.ReactionsGetH\u0000\u00120\n\u000ereactions_page\u0018{ \u0001(\u000b2\u0016.chat.v1.ReactionsPageH\u0000\u0012!\n\u0006signal\u0018| \u0001(\u000b2\u000f.chat.v1.SignalH\u0000B\u0006\n\u0004bodyJ\u0004\ba\u0010d\"%ca\u0001\n\u0005Hello\u0012\u0013\n\u000bmin_version\u0018\u0001 \u0001(\r\u0012\u0013\n\u000bmax_version\u0018\u0002 \u0001(\r\u0012\r\n\u0005token\u0018\u0003 \u0001(\t\u0012\u000e\n\u0006device\u0018\u0004 \u0001(\u0006\u0012\u0014\n\fcapabilities\u0018\u0005 \u0003(\t\u0012\u001f\n\u0006resume\u0018\u0006 \u0001(\u000b2\u000f.chat.v1.Resume\u0012\u001a\n\revent_credits\u0018\u0007 \u0001(\rH\u0000%88\u0001\u0001\u0012\u0013\n\u000bdevice_name\u0018\b \u0001(\tB\u0010\n\u000e_event_credits\"\\\n\u0006Resume\u0012\u0011\n\tinbox_seq\u0018\u0001 \u0001(\u0004\u0012\u0015\n\rmarks_version\u0018\u0002 \u0001(\u0004\u0012\u0012\n\ngeneration\u0018\u0003 \u0001(\r\u0012\u0014\n\fresume_token\u0018\u0004 \u0001(\f\"%bd\u0002\n\u0007Welcome\u0012\u000f\n\u0007version\u0018\u0001 \u0001(\r\u0012\u000f\n\u0007session\u0018\u0002 \u0001(\u0006\u0012\f\n\u0004user\u0018\u0003 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0004 \u0001(\t\u0012\u0016\n\u000eserver_time_ms\u0018\u0005 \u0001(\u0004\u0012\u0014\n\fheartbeat_ms\u0018\u0006 \u0001(\r\u0012\u001f\n\u0006limits\u0018\u0007 \u0001(\u000b2\u000f.chat.v1.Limits\u0012!\n\u0007credits\u0018\b \u0001(\u000b2\u0010.chat.v1.Credits\u0012\u0012\n\ninbox_head\u0018\t \u0001(\u0004\u0012\u0012\n\ngeneration\u0018\n \u0001(\r\u0012\u0014\n\fresume_token\u0018\u000b \u0001(\f\u0012\u0014\n\fcapabilities\u0018\f \u0003(\t\u0012\u0015\n\rmarks_version\u0018\r \u0001(\u0004\u0012\u0017\n\u000fpush_public_key\u0018\u000e \u0001(\f\"%e6\u0001\n\u0006Limits\u0012\u0013\n\u000bframe_bytes\u0018\u0001 \u0001(\r\u0012\u0015\n\rcontent_bytes\u0018\u0002 \u0001(\r\u0012\u0018\n\u0010sends_per_second\u0018\u0003 \u0001(\r\u0012\u0013\n\u000bsends_burst\u0018\u0004 \u0001(\r\u0012\u001e\n\u0016presence_subscriptions\u0018\u0005 \u0001(\r\u0012\u0015\n\rgroup_members\u0018\u0006 \u0001(\r\u0012\u000f\n\u0007devices\u0018\u0007 \u0001(\r\u0012\u0010\n\bmentions\u0018\b \u0001(\r\u0012\u0014\n\fhistory_page\u0018\t \u0001(\r\u0012\u0011\n\tin_flight\u0018\n \u0001(\r\"'\n\u0007Credits\u0012\u000e\n\u0006events\u0018\u0001 \u0001(\r\u0012\f\n\u0004bulk\u0018\u0002 \u0001(\r\"\u0017\n\u0007Resumed\u0012\f\n\u0004from\u0018\u0001 \u0001(\u0004\"#\n\u0003Gap\u0012\u000e\n\u0006oldest\u0018\u0001 \u0001(\u0004\u0012\f\n\u0004head\u0018\u0002 \u0001(\u0004\"0\n\u0006Credit\u0012\u001b\n\u0004lane\u0018\u0001 \u0001(\u000e2\r.chat.v1.Lane\u0012\t\n\u0001n\u0018\u0002 \u0001(\r\"\n\n\bReplaced\"\u0006\n\u0004Ping\"\u001e\n\u0004Pong\u0012\u0016\n\u000eserver_time_ms\u0018\u0001 \u0001(\u0004\"\u0017\n\u0006Reauth\u0012\r\n\u0005token\u0018\u0001 \u0001(\t\"\u001e\n\rTokenExpiring\u0012\r\n\u0005in_ms\u0018\u0001 \u0001(\u0004\"G\n\u0006Goaway\u0012\u000e\n\u0006reason\u0018\u0001 \u0001(\t\u0012\u001b\n\u0013reconnect_within_ms\u0018\u0002 \u0001(\r\u0012\u0010\n\bendpoint\u0018\u0003 \u0001(\t\"h\n\u0005Error\u0012\f\n\u0004code\u0018\u0001 \u0001(\r\u0012\u0011\n\tretryable\u0018\u0002 \u0001(\b\u0012\u0016\n\u000eretry_after_ms\u0018\u0003 \u0001(\r\u0012\u000f\n\u0007message\u0018\u0004 \u0001(\t\u0012\u0015\n\rclient_msg_id\u0018\u0005 \u0001(\f\"\u0006\n\u0004Done\"?\n\u0006Target\u0012\u000e\n\u0004user\u0018\u0001 \u0001(\u0006H\u0000\u0012\u000e\n\u0004name\u0018\u0002 \u0001(\tH\u0000\u0012\u000f\n\u0005group\u0018\u0003 \u0001(\u0006H\u0000B\u0004\n\u0002to\"%df\u0001\n\u0007Content\u0012\u000e\n\u0004text\u0018\u0001 \u0001(\tH\u0000\u0012(\n\u0005media\u0018\u0002 \u0001(\u000b2\u0017.chat.v1.MediaReferenceH\u0000\u0012%25\n\u0006system\u0018\u0003 \u0001(\u000b2\u0013.chat.v1.SystemTextH\u0000\u0012!\n\u0006custom\u0018\u0004 \u0001(\u000b2\u000f.chat.v1.CustomH\u0000\u0012'\n\tencrypted\u0018\u0005 \u0001(\u000b2\u0012.chat.v1.EncryptedH\u0000\u0012\u001f\n\u0006extras\u0018P \u0001(\u000b2\u000f.chat.v1.ExtrasB\u0006\n\u0004kind\"E\n\u0006Extras\u0012\u000e\n\u0006fields\u0018\u0001 \u0001(\t\u0012+\n\nmore_files\u0018\u0002 \u0003(\u000b2\u0017.chat.v1.MediaReference\"%c8\u0001\n\u000eMediaReference\u0012\u000b\n\u0003url\u0018\u0001 \u0001(\t\u0012\u0011\n\tmime_type\u0018\u0002 \u0001(\t\u0012\u0012\n\nsize_bytes\u0018\u0003 \u0001(\u0004\u0012\u000e\n\u0006blake3\u0018\u0004 \u0001(\f\u0012\u000f\n\u0007caption\u0018\u0005 \u0001(\t\u0012\f\n\u0004name\u0018( \u0001(\t\u0012\u0015\n\rthumbnail_url\u0018) \u0001(\t\u0012'\n\ndimensions\u0018* \u0001(\u000b2\u0013.chat.v1.Dimensions\u0012\u0013\n\u000bduration_ms\u0018+ \u0001(\r\"+\n\nDimensions\u0012\r\n\u0005width\u0018\u0001 \u0001(\r\u0012\u000e\n\u0006height\u0018\u0002 \u0001(\r\"\u001a\n\nSystemText\u0012\f\n\u0004text\u0018\u0001 \u0001(\t\"$\n\u0006Custom\u0012\f\n\u0004type\u0018\u0001 \u0001(\t\u0012\f\n\u0004data\u0018\u0002 \u0001(\f\"8\n\tEncrypted\u0012\u000e\n\u0006scheme\u0018\u0001 \u0001(\r\u0012\f\n\u0004data\u0018\u0002 \u0001(\f\u0012\r\n\u0005epoch\u0018, \u0001(\u0004\"%c2\u0001\n\u0004Send\u0012\u0015\n\rclient_msg_id\u0018\u0001 \u0001(\f\u0012\u001b\n\u0002to\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Target\u0012\r\n\u0005after\u0018\u0003 \u0001(\u0003\u0012\u0010\n\babandons\u0018\u0004 \u0001(\f\u0012!\n\u0007content\u0018\u0005 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\breply_to\u0018\u0006 \u0001(\u0003\u0012\u0010\n\bmentions\u0018\u0007 \u0003(\u0006\u0012\u000e\n\u0006silent\u0018\b \u0001(\b\u0012\u000e\n\u0006thread\u0018F \u0001(\u0003\"r\n\u0004Sent\u0012\u0015\n\rclient_msg_id\u0018\u0001 \u0001(\f\u0012\u000e\n\u0006msg_id\u0018\u0002 \u0001(\u0003\u0012\r\n\u0005ts_ms\u0018\u0003 \u0001(\u0004\u0012\u000b\n\u0003seq\u0018\u0004 \u0001(\u0004\u0012\u0011\n\tduplicate\u0018\u0005 \u0001(\b\u0012\u0014\n\fconversation\u0018\u0006 \u0001(\u0006\",\n\nEventBatch\u0012\u001e\n\u0006events\u0018\u0001 \u0003(\u000b2\u000e.chat.v1.Event\"%f8\u0002\n\u0005Event\u0012\u0011\n\tinbox_seq\u0018\u0001 \u0001(\u0004\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\r\n\u0005ts_ms\u0018\u0004 \u0001(\u0004\u0012\u000e\n\u0006sender\u0018\u0005 \u0001(\u0006\u0012\u0013\n\u000bsender_name\u0018\u0006 \u0001(\t\u0012\u0011\n\tgroup_seq\u0018\u0007 \u0001(\u0004\u0012#\n\u0007message\u0018\b \u0001(\u000b2\u0010.chat.v1.MessageH\u0000\u0012,\n\fgroup_change\u0018\t \u0001(\u000b2\u0014.chat.v1.GroupChangeH\u0000\u0012'\n\toperation\u0018\n \u0001(\u000b2\u0012.chat.v1.OperationH\u0000\u0012\u0011\n\tedited_ms\u0018\u000b \u0001(\u0004\u0012\u000f\n\u0007deleted\u0018\f \u0001(\b\u0012$\n\treactions\u0018\r \u0003(\u000b2\u0011.chat.v1.Reaction\u0012\u0011\n\tas_of_seq\u0018\u000e \u0001(\u0004\u0012\u000e\n\u0006hidden\u0018\u000f \u0001(\bB\u0006\n\u0004what\"%87\u0001\n\u0007Message\u0012!\n\u0007content\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\breply_to\u0018\u0002 \u0001(\u0003\u0012\u0010\n\bmentions\u0018\u0003 \u0003(\u0006\u0012\u000e\n\u0006silent\u0018\u0004 \u0001(\b\u0012\u0015\n\rclient_msg_id\u0018\u0005 \u0001(\f\u0012\u000e\n\u0006thread\u0018F \u0001(\u0003\"%84\u0003\n\u000bGroupChange\u0012'\n\u0004kind\u0018\u0001 \u0001(\u000e2\u0019.chat.v1.GroupChange.Kind\u0012 \n\u0007members\u0018\u0002 \u0003(\u000b2\u000f.chat.v1.Member\u0012\f\n\u0004name\u0018\u0003 \u0001(\t\u0012\u000f\n\u0007channel\u0018\u0004 \u0001(\b\u0012\u001f\n\u0003mls\u0018, \u0001(\u000b2\u0012.chat.v1.MlsChange\u0012.\n\u000bpermissions\u0018F \u0001(\u000b2\u0019.chat.v1.GroupPermissions\u0012\u000f\n\u0007deleted\u0018G \u0001(\b\u0012\u0017\n\navatar_url\u0018P \u0001(\tH\u0000%88\u0001\u0001\"%80\u0001\n\u0004Kind\u0012\u0014\n\u0010KIND_UNSPECIFIED\u0010\u0000\u0012\u0010\n\fKIND_CREATED\u0010\u0001\u0012\u000e\n\nKIND_ADDED\u0010\u0002\u0012\u0010\n\fKIND_REMOVED\u0010\u0003\u0012\r\n\tKIND_LEFT\u0010\u0004\u0012\u0010\n\fKIND_RENAMED\u0010\u0005\u0012\r\n\tKIND_ROLE\u0010\u0006B\r\n\u000b_avatar_url\"\u0018\n\u0003Ack\u0012\u0011\n\tinbox_seq\u0018\u0001 \u0001(\u0004\"0\n\u0004Mark\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u0012\n\nseen_up_to\u0018\u0002 \u0001(\u0003\"%84\u0001\n\u0007Receipt\u0012\u0014\n\ffrom_version\u0018\u0001 \u0001(\u0004\u0012\u0012\n\nto_version\u0018\u0002 \u0001(\u0004\u0012\u0014\n\fconversation\u0018\u0003 \u0001(\u0006\u0012\f\n\u0004user\u0018\u0004 \u0001(\u0006\u0012\u0017\n\u000fdelivered_up_to\u0018\u0005 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0006 \u0001(\u0003\"H\n\bMarksGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006follow\u0018\u0002 \u0001(\b\u0012\u000e\n\u0006cursor\u0018\u0003 \u0001(\f\u0012\r\n\u0005limit\u0018\u0004 \u0001(\r\"Z\n\tMarksPage\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\"\n\u0005marks\u0018\u0002 \u0003(\u000b2\u0013.chat.v1.MemberMark\u0012\f\n\u0004next\u0018\u0003 \u0001(\f\u0012\f\n\u0004more\u0018\u0004 \u0001(\b\"G\n\nMemberMark\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\u0017\n\u000fdelivered_up_to\u0018\u0002 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0003 \u0001(\u0003\"q\n\nHistoryGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u0010\n\u0006before\u0018\u0002 \u0001(\u0003H\u0000\u0012\u000f\n\u0005after\u0018\u0003 \u0001(\u0003H\u0000\u0012\u0013\n\tafter_seq\u0018\u0005 \u0001(\u0004H\u0000\u0012\r\n\u0005limit\u0018\u0004 \u0001(\rB\u0006\n\u0004from\"_\n\u000bHistoryPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u001e\n\u0006events\u0018\u0002 \u0003(\u000b2\u000e.chat.v1.Event\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\f\n\u0004next\u0018\u0004 \u0001(\u0003\"f\n\u0010ConversationsGet\u0012\u000e\n\u0006cursor\u0018\u0001 \u0001(\f\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\u0012\u000e\n\u0006ranked\u00185 \u0001(\b\u0012\f\n\u0004only\u00186 \u0003(\u0006\u0012\u0015\n\rchannels_only\u00187 \u0001(\b\"%98\u0001\n\u0011ConversationsPage\u0012,\n\rconversations\u0018\u0001 \u0003(\u000b2\u0015.chat.v1.Conversation\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\u0012\n\ninbox_head\u0018\u0004 \u0001(\u0004\u0012\u0015\n\rmarks_version\u0018\u0005 \u0001(\u0004\u0012\u000e\n\u0006ranked\u00185 \u0001(\b\"%a7\u0002\n\fConversation\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\"\n\nlast_event\u0018\u0003 \u0001(\u000b2\u000e.chat.v1.Event\u0012\u000e\n\u0006unread\u0018\u0004 \u0001(\u0004\u0012\u0017\n\u000fdelivered_up_to\u0018\u0005 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0006 \u0001(\u0003\u0012\u001c\n\u0014peer_delivered_up_to\u0018\u0007 \u0001(\u0003\u0012\u0017\n\u000fpeer_seen_up_to\u0018\b \u0001(\u0003\u0012\u000f\n\u0007channel\u0018\t \u0001(\b\u0012\u0011\n\tgroup_seq\u0018\n \u0001(\u0004\u0012\u0011\n\tencrypted\u0018, \u0001(\b\u0012\u0010\n\bmentions\u0018F \u0001(\r\u0012\u0012\n\navatar_url\u0018P \u0001(\t\"A\n\u0006Member\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u001b\n\u0004role\u0018\u0003 \u0001(\u000e2\r.chat.v1.Role\"|\n\u000bGroupCreate\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u000f\n\u0007members\u0018\u0003 \u0003(\t\u0012\u000f\n\u0007channel\u0018\u0004 \u0001(\b\u0012.\n\u000bpermissions\u0018F \u0001(\u000b2\u0019.chat.v1.GroupPermissions\"a\n\u000bGroupUpdate\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0003 \u0001(\t\u0012\u0017\n\navatar_url\u0018P \u0001(\tH\u0000%88\u0001\u0001B\r\n\u000b_avatar_url\"9\n\bGroupAdd\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u000f\n\u0007members\u0018\u0003 \u0003(\t\"<\n\u000bGroupRemove\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u000f\n\u0007members\u0018\u0003 \u0003(\u0006\"*\n\nGroupLeave\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\"V\n\tGroupRole\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006member\u0018\u0003 \u0001(\u0006\u0012\u001b\n\u0004role\u0018\u0004 \u0001(\u000e2\r.chat.v1.Role\"\u0019\n\bGroupGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\"%99\u0002\n\nGroupState\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u000f\n\u0007members\u0018\u0003 \u0001(\r\u0012\u001e\n\u0007my_role\u0018\u0004 \u0001(\u000e2\r.chat.v1.Role\u0012\u0011\n\tgroup_seq\u0018\u0005 \u0001(\u0004\u0012\u000e\n\u0006msg_id\u0018\u0006 \u0001(\u0003\u0012\u0011\n\tduplicate\u0018\u0007 \u0001(\b\u0012\r\n\u0005epoch\u0018\b \u0001(\u0004\u0012\u000f\n\u0007channel\u0018\t \u0001(\b\u0012.\n\u000bpermissions\u0018F \u0001(\u000b2\u0019.chat.v1.GroupPermissions\u0012\u0013\n\u000bexternal_id\u0018G \u0001(\t\u0012\u000e\n\u0006custom\u0018H \u0001(\t\u0012\u0012\n\navatar_url\u0018P \u0001(\t\":\n\nMembersGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006cursor\u0018\u0002 \u0001(\f\u0012\r\n\u0005limit\u0018\u0003 \u0001(\r\"Z\n\u000bMembersPage\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012 \n\u0007members\u0018\u0002 \u0003(\u000b2\u000f.chat.v1.Member\u0012\f\n\u0004next\u0018\u0003 \u0001(\f\u0012\f\n\u0004more\u0018\u0004 \u0001(\b\"\"\n\u0011PresenceSubscribe\u0012\r\n\u0005users\u0018\u0001 \u0003(\u0006\"U\n\bPresence\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012%25\n\u0005state\u0018\u0002 \u0001(\u000e2\u0016.chat.v1.PresenceState\u0012\u0014\n\flast_seen_ms\u0018\u0003 \u0001(\u0004\"8\n\u0006Typing\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\n\n\u0002on\u0018\u0002 \u0001(\b\u0012\f\n\u0004user\u0018\u0003 \u0001(\u0006\"H\n\u0006Signal\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004user\u0018\u0002 \u0001(\u0006\u0012\f\n\u0004type\u0018\u0003 \u0001(\t\u0012\f\n\u0004data\u0018\u0004 \u0001(\t\"p\n\u0004Edit\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012!\n\u0007content\u0018\u0004 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\bmentions\u0018\u0005 \u0003(\u0006\"S\n\u0006Delete\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\u0014\n\ffor_everyone\u0018\u0004 \u0001(\b\"[\n\u0005React\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\r\n\u0005emoji\u0018\u0004 \u0001(\t\u0012\u000e\n\u0006remove\u0018\u0005 \u0001(\b\"%c2\u0001\n\tOperation\u0012\u000e\n\u0006target\u0018\u0001 \u0001(\u0003\u0012\r\n\u0005op_id\u0018\u0002 \u0001(\f\u0012!\n\u0006edited\u0018\u0003 \u0001(\u000b2\u000f.chat.v1.EditedH\u0000\u0012#\n\u0007deleted\u0018\u0004 \u0001(\u000b2\u0010.chat.v1.DeletedH\u0000\u0012#\n\u0007reacted\u0018\u0005 \u0001(\u000b2\u0010.chat.v1.ReactedH\u0000\u0012!\n\u0006pinned\u0018F \u0001(\u000b2\u000f.chat.v1.PinnedH\u0000B\u0006\n\u0004kind\"=\n\u0006Edited\u0012!\n\u0007content\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\bmentions\u0018\u0002 \u0003(\u0006\"\u001f\n\u0007Deleted\u0012\u0014\n\ffor_everyone\u0018\u0001 \u0001(\b\")\n\u0007Reacted\u0012\r\n\u0005emoji\u0018\u0001 \u0001(\t\u0012\u000f\n\u0007removed\u0018\u0002 \u0001(\b\"6\n\bReaction\u0012\r\n\u0005emoji\u0018\u0001 \u0001(\t\u0012\r\n\u0005count\u0018\u0002 \u0001(\r\u0012\f\n\u0004mine\u0018\u0003 \u0001(\b\"7\n\u0005Block\u0012\u001d\n\u0004user\u0018\u0001 \u0001(\u000b2\u000f.chat.v1.Target\u0012\u000f\n\u0007blocked\u0018\u0002 \u0001(\b\"+\n\nBlockedGet\u0012\u000e\n\u0006cursor\u0018\u0001 \u0001(\f\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\"I\n\u000bBlockedPage\u0012\u001e\n\u0005users\u0018\u0001 \u0003(\u000b2\u000f.chat.v1.Member\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"\f\n\nDevicesGet\"/\n\u000bDevicesPage\u0012 \n\u0007devices\u0018\u0001 \u0003(\u000b2\u000f.chat.v1.Device\"M\n\u0006Device\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u0014\n\flast_seen_ms\u0018\u0003 \u0001(\u0004\u0012\u000f\n\u0007current\u0018\u0004 \u0001(\b\"\u001e\n\fDeviceRevoke\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\"%80\u0001\n\nProfileSet\u0012\u0019\n\fdisplay_name\u0018\u0001 \u0001(\tH\u0000%88\u0001\u0001\u0012\u0017\n\navatar_url\u0018\u0002 \u0001(\tH\u0001%88\u0001\u0001\u0012\u0013\n\u0006custom\u0018\u0003 \u0001(\tH\u0002%88\u0001\u0001B\u000f\n\r_display_nameB\r\n\u000b_avatar_urlB\t\n\u0007_custom\"+\n\u000bProfilesGet\u0012\r\n\u0005users\u0018\u0001 \u0003(\u0006\u0012\r\n\u0005names\u0018\u0002 \u0003(\t\"2\n\fProfilesPage\u0012\"\n\bprofiles\u0018\u0001 \u0003(\u000b2\u0010.chat.v1.Profile\"p\n\u0007Profile\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u0014\n\fdisplay_name\u0018\u0003 \u0001(\t\u0012\u0012\n\navatar_url\u0018\u0004 \u0001(\t\u0012\u000e\n\u0006custom\u0018\u0005 \u0001(\t\u0012\u000f\n\u0007version\u0018\u0006 \u0001(\u0004\"B\n\u000eAccountDataSet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000b\n\u0003key\u0018\u0002 \u0001(\t\u0012\r\n\u0005value\u0018\u0003 \u0001(\f\"6\n\u000eAccountDataGet\u0012\u0015\n\rsince_version\u0018\u0001 \u0001(\u0004\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\"X\n\u000fAccountDataPage\u0012&\n\u0007entries\u0018\u0001 \u0003(\u000b2\u0015.chat.v1.AccountDatum\u0012\u000f\n\u0007version\u0018\u0002 \u0001(\u0004\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"Q\n\fAccountDatum\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000b\n\u0003key\u0018\u0002 \u0001(\t\u0012\r\n\u0005value\u0018\u0003 \u0001(\f\u0012\u000f\n\u0007version\u0018\u0004 \u0001(\u0004\"]\n\rPushSubscribe\u0012\u001f\n\u0003web\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.WebPushH\u0000\u0012%25\n\u0006native\u0018\u0002 \u0001(\u000b2\u0013.chat.v1.NativePushH\u0000B\u0004\n\u0002to\"9\n\u0007WebPush\u0012\u0010\n\bendpoint\u0018\u0001 \u0001(\t\u0012\u000e\n\u0006p256dh\u0018\u0002 \u0001(\f\u0012\f\n\u0004auth\u0018\u0003 \u0001(\f\"-\n\nNativePush\u0012\u0010\n\bprovider\u0018\u0001 \u0001(\t\u0012\r\n\u0005token\u0018\u0002 \u0001(\t\"\u0011\n\u000fPushUnsubscribe\"_\n\u000eKeyPackagesPut\u0012\u0015\n\rsignature_key\u0018\u0001 \u0001(\f\u0012\u0010\n\bpackages\u0018\u0002 \u0003(\f\u0012\u0013\n\u000blast_resort\u0018\u0003 \u0001(\f\u0012\u000f\n\u0007replace\u0018\u0004 \u0001(\b\"?\n\u0011KeyPackagesStored\u0012\u0011\n\tavailable\u0018\u0001 \u0001(\r\u0012\u0017\n\u000fhas_last_resort\u0018\u0002 \u0001(\b\"Q\n\u0010KeyPackagesClaim\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u001d\n\u0004user\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Target\u0012\u000f\n\u0007devices\u0018\u0003 \u0003(\u0006\"I\n\u0012KeyPackagesClaimed\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012%25\n\bpackages\u0018\u0002 \u0003(\u000b2\u0013.chat.v1.KeyPackage\"?\n\nKeyPackage\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004data\u0018\u0002 \u0001(\f\u0012\u0013\n\u000blast_resort\u0018\u0003 \u0001(\b\")\n\tMlsDevice\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006device\u0018\u0002 \u0001(\u0006\"%a0\u0002\n\tMlsCommit\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0003 \u0001(\u0004\u0012\u000e\n\u0006commit\u0018\u0004 \u0001(\f\u0012\u000f\n\u0007welcome\u0018\u0005 \u0001(\f\u0012!\n\u0005added\u0018\u0006 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012#\n\u0007removed\u0018\u0007 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012#\n\u0007skipped\u0018\b \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\f\n\u0004name\u0018\t \u0001(\t\u0012\u0013\n\u000badd_members\u0018\n \u0003(\t\u0012\u0016\n\u000eremove_members\u0018\u000b \u0003(\u0006\u0012\r\n\u0005reset\u0018\f \u0001(\b\u0012\u000e\n\u0006direct\u0018\r \u0001(\r\"6\n\u0007MlsJoin\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0003 \u0001(\u0004\"%a2\u0001\n\tMlsChange\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0002 \u0001(\u0004\u0012\u000e\n\u0006commit\u0018\u0003 \u0001(\f\u0012\u000f\n\u0007welcome\u0018\u0004 \u0001(\f\u0012!\n\u0005added\u0018\u0005 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012#\n\u0007removed\u0018\u0006 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\r\n\u0005reset\u0018\u0007 \u0001(\b\"\u001e\n\rMlsDevicesGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\"%b5\u0001\n\u000eMlsDevicesPage\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0002 \u0001(\u0004\u0012#\n\u0007devices\u0018\u0003 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012%25\n\tto_remove\u0018\u0004 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\"\n\u0006to_add\u0018\u0005 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\u0015\n\rcommit_needed\u0018\u0006 \u0001(\b\"%90\u0001\n\fMlsPlaintext\u0012#\n\u0007message\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.MessageH\u0000\u0012'\n\toperation\u0018\u0002 \u0001(\u000b2\u0012.chat.v1.OperationH\u0000\u0012*\n\nattachment\u0018\u0003 \u0001(\u000b2\u0016.chat.v1.AttachmentKeyB\u0006\n\u0004what\";\n\rAttachmentKey\u0012\u000b\n\u0003key\u0018\u0001 \u0001(\f\u0012\r\n\u0005nonce\u0018\u0002 \u0001(\f\u0012\u000e\n\u0006sha256\u0018\u0003 \u0001(\f\"1\n\u000bVoiceListen\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004stop\u0018\u0002 \u0001(\b\"A\n\fFloorRequest\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0002 \u0001(\u0004\u0012\f\n\u0004salt\u0018\u0003 \u0001(\f\"A\n\fFloorRelease\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004term\u0018\u0002 \u0001(\u0004\u0012\r\n\u0005grant\u0018\u0003 \u0001(\u0004\"%d0\u0002\n\u0005Floor\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004term\u0018\u0002 \u0001(\u0004\u0012\r\n\u0005grant\u0018\u0003 \u0001(\u0004\u0012\u000f\n\u0007speaker\u0018\u0004 \u0001(\u0006\u0012\u0014\n\fspeaker_name\u0018\u0005 \u0001(\t\u0012\f\n\u0004mine\u0018\u0006 \u0001(\b\u0012\u001f\n\u0003end\u0018\u0007 \u0001(\u000e2\u0012.chat.v1.Floor.End\u0012\u0014\n\fremaining_ms\u0018\b \u0001(\r\u0012\u000f\n\u0007packets\u0018\t \u0001(\r\u0012\r\n\u0005epoch\u0018\n \u0001(\u0004\u0012\f\n\u0004salt\u0018\u000b \u0001(\f\u0012\u000f\n\u0007removed\u0018\f \u0001(\b\"i\n\u0003End\u0012\f\n\bEND_NONE\u0010\u0000\u0012\u0010\n\fEND_RELEASED\u0010\u0001\u0012\u000e\n\nEND_SILENT\u0010\u0002\u0012\u0012\n\u000eEND_TIME_LIMIT\u0010\u0003\u0012\f\n\bEND_LOST\u0010\u0004\u0012\u0010\n\fEND_NOT_HELD\u0010\u0005\"U\n\u0005Voice\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004term\u0018\u0002 \u0001(\u0004\u0012\r\n\u0005grant\u0018\u0003 \u0001(\u0004\u0012\u000b\n\u0003seq\u0018\u0004 \u0001(\r\u0012\f\n\u0004data\u0018\u0005 \u0001(\f\"w\n\u000bMediaCreate\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\u0012\u0012\n\nsize_bytes\u0018\u0002 \u0001(\u0004\u0012\u0011\n\tmime_type\u0018\u0003 \u0001(\t\u0012\f\n\u0004name\u0018\u0004 \u0001(\t\u0012\u0011\n\tresumable\u0018\u0005 \u0001(\b\u0012\u0014\n\fconversation\u0018\u0006 \u0001(\u0006\"i\n\u000bMediaUpload\u0012 \n\u0004file\u0018\u0001 \u0001(\u000b2\u0012.chat.v1.MediaFile\u0012!\n\u0005parts\u0018\u0002 \u0003(\u000b2\u0012.chat.v1.MediaPart\u0012\u0015\n\rmissing_bytes\u0018\u0003 \u0001(\u0004\"<\n\tMediaPart\u0012\u000e\n\u0006offset\u0018\u0001 \u0001(\u0004\u0012\u0012\n\nsize_bytes\u0018\u0002 \u0001(\r\u0012\u000b\n\u0003url\u0018\u0003 \u0001(\t\"%7f\n\tMediaFile\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\u0012\u000b\n\u0003url\u0018\u0002 \u0001(\t\u0012\u0012\n\nsize_bytes\u0018\u0003 \u0001(\u0004\u0012\u0011\n\tmime_type\u0018\u0004 \u0001(\t\u0012\f\n\u0004name\u0018\u0005 \u0001(\t\u0012\u0012\n\ncreated_ms\u0018\u0006 \u0001(\u0004\u0012\u0010\n\bfinished\u0018\u0007 \u0001(\b\"\u0019\n\u000bMediaFinish\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\"\u0019\n\u000bMediaDelete\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\"\u001a\n\tMediaList\u0012\r\n\u0005after\u0018\u0001 \u0001(\u0006\"y\n\tMediaPage\u0012!\n\u0005files\u0018\u0001 \u0003(\u000b2\u0012.chat.v1.MediaFile\u0012\f\n\u0004next\u0018\u0002 \u0001(\u0006\u0012\u0012\n\nused_bytes\u0018\u0003 \u0001(\u0004\u0012\u0013\n\u000bquota_bytes\u0018\u0004 \u0001(\u0004\u0012\u0012\n\nfile_bytes\u0018\u0005 \u0001(\u0004\"]\n\tGroupHead\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u0011\n\tgroup_seq\u0018\u0002 \u0001(\u0004\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\u001e\n\u0006events\u0018\u0004 \u0003(\u000b2\u000e.chat.v1.Event\"\u0010\n\u000ePermissionsGet\"%ac\u0001\n\u000eAppPermissions\u0012\u0014\n\fstart_direct\u0018\u0001 \u0001(\b\u0012\u0015\n\rcreate_groups\u0018\u0002 \u0001(\b\u0012\u0017\n\u000fcreate_channels\u0018\u0003 \u0001(\b\u0012\u000e\n\u0006upload\u0018\u0004 \u0001(\b\u0012\u0018\n\u0010set_display_name\u0018\u0005 \u0001(\b\u0012\u0016\n\u000eset_avatar_url\u0018\u0006 \u0001(\b\u0012\u0012\n\nset_custom\u0018\u0007 \u0001(\b\"%fe\u0002\n\u0010GroupPermissions\u0012\u001e\n\u0004post\u0018\u0001 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012\u001d\n\u0003add\u0018\u0002 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012 \n\u0006remove\u0018\u0003 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012 \n\u0006rename\u0018\u0004 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012 \n\u0006manage\u0018\u0005 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012\u0011\n\u0004open\u0018\u0006 \u0001(\bH\u0000%88\u0001\u0001\u0012\u001c\n\u000fearlier_history\u0018\u0007 \u0001(\bH\u0001%88\u0001\u0001\u0012\u001e\n\u0011slow_mode_seconds\u0018\b \u0001(\rH\u0002%88\u0001\u0001\u0012\u001d\n\u0003pin\u0018\t \u0001(\u000e2\u0010.chat.v1.Allowed\u0012\"\n\bmoderate\u0018\n \u0001(\u000e2\u0010.chat.v1.AllowedB\u0007\n\u0005_openB\u0012\n\u0010_earlier_historyB\u0014\n\u0012_slow_mode_seconds\"^\n\u000eGroupConfigure\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012.\n\u000bpermissions\u0018\u0003 \u0001(\u000b2\u0019.chat.v1.GroupPermissions\">\n\tGroupJoin\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u0013\n\u000bexternal_id\u0018\u0003 \u0001(\t\"a\n\u0006Report\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0002 \u0001(\u0003\u0012\u000e\n\u0006reason\u0018\u0003 \u0001(\t\u0012!\n\u0007content\u0018\u0004 \u0001(\u000b2\u0010.chat.v1.Content\"%91\u0001\n\rGroupSanction\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u001d\n\u0004user\u0018\u0003 \u0001(\u000b2\u000f.chat.v1.Target\u0012\u000b\n\u0003ban\u0018\u0004 \u0001(\b\u0012\f\n\u0004lift\u0018\u0005 \u0001(\b\u0012\u0018\n\u0010duration_seconds\u0018\u0006 \u0001(\r\u0012\u000e\n\u0006reason\u0018\u0007 \u0001(\t\"<\n\fSanctionsGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006cursor\u0018\u0002 \u0001(\f\u0012\r\n\u0005limit\u0018\u0003 \u0001(\r\"Q\n\rSanctionsPage\u0012$\n\tsanctions\u0018\u0001 \u0003(\u000b2\u0011.chat.v1.Sanction\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"g\n\bSanction\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u000b\n\u0003ban\u0018\u0003 \u0001(\b\u0012\u000e\n\u0006reason\u0018\u0004 \u0001(\t\u0012\u0010\n\bsince_ms\u0018\u0005 \u0001(\u0004\u0012\u0010\n\buntil_ms\u0018\u0006 \u0001(\u0004\"q\n\u0006Search\u0012\r\n\u0005query\u0018\u0001 \u0001(\t\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006sender\u0018\u0003 \u0001(\u0006\u0012\u0013\n\u000battachments\u0018\u0004 \u0001(\b\u0012\u000e\n\u0006cursor\u0018\u0005 \u0001(\f\u0012\r\n\u0005limit\u0018\u0006 \u0001(\r\"%8d\u0001\n\nSearchPage\u0012\u001e\n\u0006events\u0018\u0001 \u0003(\u000b2\u000e.chat.v1.Event\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\u000e\n\u0006others\u0018\u0004 \u0003(\f\u0012\u000f\n\u0007reached\u0018\u0005 \u0001(\u0003\u0012\u000f\n\u0007scanned\u0018\u0006 \u0001(\u0004\u0012\u0011\n\tremaining\u0018\u0007 \u0001(\u0004\"P\n\nThreadsGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006before\u0018\u0002 \u0001(\u0003\u0012\r\n\u0005after\u0018\u0003 \u0001(\u0003\u0012\r\n\u0005limit\u0018\u0004 \u0001(\r\"a\n\u000bThreadsPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012 \n\u0007threads\u0018\u0002 \u0003(\u000b2\u000f.chat.v1.Thread\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\f\n\u0004next\u0018\u0004 \u0001(\u0003\"%83\u0001\n\u0006Thread\u0012\f\n\u0004root\u0018\u0001 \u0001(\u0003\u0012\u000f\n\u0007replies\u0018\u0002 \u0001(\u0004\u0012\"\n\nlast_reply\u0018\u0003 \u0001(\u000b2\u000e.chat.v1.Event\u0012\u0012\n\ntakes_part\u0018\u0004 \u0001(\b\u0012\u000e\n\u0006unread\u0018\u0005 \u0001(\u0004\u0012\u0012\n\nseen_up_to\u0018\u0006 \u0001(\u0003\"i\n\tThreadGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004root\u0018\u0002 \u0001(\u0003\u0012\u0010\n\u0006before\u0018\u0003 \u0001(\u0003H\u0000\u0012\u000f\n\u0005after\u0018\u0004 \u0001(\u0003H\u0000\u0012\r\n\u0005limit\u0018\u0005 \u0001(\rB\u0006\n\u0004from\"%9d\u0001\n\nThreadPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u001f\n\u0006thread\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Thread\u0012\u001c\n\u0004root\u0018\u0003 \u0001(\u000b2\u000e.chat.v1.Event\u0012\u001e\n\u0006events\u0018\u0004 \u0003(\u000b2\u000e.chat.v1.Event\u0012\f\n\u0004more\u0018\u0005 \u0001(\b\u0012\f\n\u0004next\u0018\u0006 \u0001(\u0003\"D\n\nThreadMark\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004root\u0018\u0002 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0003 \u0001(\u0003\"J\n\u0003Pin\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\u000e\n\u0006remove\u0018\u0004 \u0001(\b\"\u0019\n\u0006Pinned\u0012\u000f\n\u0007removed\u0018\u0001 \u0001(\b\"/\n\u0007PinsGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006before\u0018\u0002 \u0001(\u0003\"b\n\bPinsPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012$\n\u0004pins\u0018\u0002 \u0003(\u000b2\u0016.chat.v1.PinnedMessage\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\f\n\u0004next\u0018\u0004 \u0001(\u0003\"d\n\rPinnedMessage\u0012\u000e\n\u0006msg_id\u0018\u0001 \u0001(\u0003\u0012\u0011\n\tpinned_by\u0018\u0002 \u0001(\u0006\u0012\u0011\n\tpinned_ms\u0018\u0003 \u0001(\u0004\u0012\u001d\n\u0005event\u0018\u0004 \u0001(\u000b2\u000e.chat.v1.Event\"\u000b\n\tUnreadGet\"6\n\u000bUnreadTotal\u0012\u0010\n\bmessages\u0018\u0001 \u0001(\u0004\u0012\u0015\n\rconversations\u0018\u0002 \u0001(\u0004\"1\n\u0010UnreadThreadsGet\u0012\u000e\n\u0006cursor\u0018\u0001 \u0001(\f\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\"W\n\u0011UnreadThreadsPage\u0012&\n\u0007threads\u0018\u0001 \u0003(\u000b2\u0015.chat.v1.UnreadThread\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"E\n\fUnreadThread\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u001f\n\u0006thread\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Thread\"b\n\fReactionsGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0002 \u0001(\u0003\u0012\r\n\u0005emoji\u0018\u0003 \u0001(\t\u0012\u000e\n\u0006cursor\u0018\u0004 \u0001(\f\u0012\r\n\u0005limit\u0018\u0005 \u0001(\r\"O\n\rReactionsPage\u0012\"\n\breactors\u0018\u0001 \u0003(\u000b2\u0010.chat.v1.Reactor\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"&\n\u0007Reactor\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005emoji\u0018\u0002 \u0001(\t*&\n\u0004Lane\u0012\u000f\n\u000bLANE_EVENTS\u0010\u0000\u0012\r\n\tLANE_BULK\u0010\u0001*M\n\u0004Role\u0012\u0014\n\u0010ROLE_UNSPECIFIED\u0010\u0000\u0012\u000f\n\u000bROLE_MEMBER\u0010\u0001\u0012\u000e\n\nROLE_ADMIN\u0010\u0002\u0012\u000e\n\nROLE_OWNER\u0010\u0003*F\n\rPresenceState\u0012\u001a\n\u0016PRESENCE_STATE_OFFLINE\u0010\u0000\u0012\u0019\n\u0015PRESENCE_STATE_ONLINE\u0010\u0001*t\n\u0007Allowed\u0012\u0017\n\u0013ALLOWED_UNSPECIFIED\u0010\u0000\u0012\u0013\n\u000fALLOWED_MEMBERS\u0010\u0001\u0012\u0012\n\u000eALLOWED_ADMINS\u0010\u0002\u0012\u0012\n\u000eALLOWED_OWNERS\u0010\u0003\u0012\u0013\n\u000fALLOWED_BACKEND\u0010\u0004b\u0006proto3");
+  fileDesc("\n\nchat.proto\u0012\u0007chat.v1\"%c6!\n\u0005Frame\u0012\u000b\n\u0003req\u0018\u0001 \u0001(\r\u0012\u001f\n\u0005hello\u0018\u0002 \u0001(\u000b2\u000e.chat.v1.HelloH\u0000\u0012!\n\u0006credit\u0018\u0003 \u0001(\u000b2\u000f.chat.v1.CreditH\u0000\u0012\u001d\n\u0004ping\u0018\u0004 \u0001(\u000b2\r.chat.v1.PingH\u0000\u0012!\n\u0006reauth\u0018\u0005 \u0001(\u000b2\u000f.chat.v1.ReauthH\u0000\u0012#\n\u0007welcome\u0018\u0006 \u0001(\u000b2\u0010.chat.v1.WelcomeH\u0000\u0012#\n\u0007resumed\u0018\u0007 \u0001(\u000b2\u0010.chat.v1.ResumedH\u0000\u0012\u001b\n\u0003gap\u0018\b \u0001(\u000b2\f.chat.v1.GapH\u0000\u0012%25\n\breplaced\u0018\t \u0001(\u000b2\u0011.chat.v1.ReplacedH\u0000\u0012\u001d\n\u0004pong\u0018\n \u0001(\u000b2\r.chat.v1.PongH\u0000\u00120\n\u000etoken_expiring\u0018\u000b \u0001(\u000b2\u0016.chat.v1.TokenExpiringH\u0000\u0012!\n\u0006goaway\u0018\f \u0001(\u000b2\u000f.chat.v1.GoawayH\u0000\u0012\u001f\n\u0005error\u0018\r \u0001(\u000b2\u000e.chat.v1.ErrorH\u0000\u0012\u001d\n\u0004send\u0018\u0010 \u0001(\u000b2\r.chat.v1.SendH\u0000\u0012\u001b\n\u0003ack\u0018\u0011 \u0001(\u000b2\f.chat.v1.AckH\u0000\u0012\u001d\n\u0004mark\u0018\u0012 \u0001(\u000b2\r.chat.v1.MarkH\u0000\u0012\"\n\u0005marks\u0018\u0013 \u0001(\u000b2\u0011.chat.v1.MarksGetH\u0000\u0012&\n\u0007history\u0018\u0014 \u0001(\u000b2\u0013.chat.v1.HistoryGetH\u0000\u00122\n\rconversations\u0018\u0015 \u0001(\u000b2\u0019.chat.v1.ConversationsGetH\u0000\u0012\u001d\n\u0004sent\u0018\u0018 \u0001(\u000b2\r.chat.v1.SentH\u0000\u0012$\n\u0005event\u0018\u0019 \u0001(\u000b2\u0013.chat.v1.EventBatchH\u0000\u0012#\n\u0007receipt\u0018\u001a \u0001(\u000b2\u0010.chat.v1.ReceiptH\u0000\u0012(\n\nmarks_page\u0018\u001b \u0001(\u000b2\u0012.chat.v1.MarksPageH\u0000\u0012,\n\fhistory_page\u0018\u001c \u0001(\u000b2\u0014.chat.v1.HistoryPageH\u0000\u00128\n\u0012conversations_page\u0018\u001d \u0001(\u000b2\u001a.chat.v1.ConversationsPageH\u0000\u0012,\n\fgroup_create\u0018  \u0001(\u000b2\u0014.chat.v1.GroupCreateH\u0000\u0012,\n\fgroup_update\u0018! \u0001(\u000b2\u0014.chat.v1.GroupUpdateH\u0000\u0012&\n\tgroup_add\u0018\" \u0001(\u000b2\u0011.chat.v1.GroupAddH\u0000\u0012,\n\fgroup_remove\u0018# \u0001(\u000b2\u0014.chat.v1.GroupRemoveH\u0000\u0012*\n\u000bgroup_leave\u0018$ \u0001(\u000b2\u0013.chat.v1.GroupLeaveH\u0000\u0012(\n\ngroup_role\u0018%25 \u0001(\u000b2\u0012.chat.v1.GroupRoleH\u0000\u0012&\n\tgroup_get\u0018& \u0001(\u000b2\u0011.chat.v1.GroupGetH\u0000\u0012&\n\u0007members\u0018' \u0001(\u000b2\u0013.chat.v1.MembersGetH\u0000\u0012*\n\u000bgroup_state\u0018, \u0001(\u000b2\u0013.chat.v1.GroupStateH\u0000\u0012,\n\fmembers_page\u0018- \u0001(\u000b2\u0014.chat.v1.MembersPageH\u0000\u00128\n\u0012presence_subscribe\u00180 \u0001(\u000b2\u001a.chat.v1.PresenceSubscribeH\u0000\u0012%25\n\bpresence\u00181 \u0001(\u000b2\u0011.chat.v1.PresenceH\u0000\u0012!\n\u0006typing\u00182 \u0001(\u000b2\u000f.chat.v1.TypingH\u0000\u0012\u001d\n\u0004done\u00183 \u0001(\u000b2\r.chat.v1.DoneH\u0000\u0012\u001d\n\u0004edit\u0018< \u0001(\u000b2\r.chat.v1.EditH\u0000\u0012!\n\u0006delete\u0018= \u0001(\u000b2\u000f.chat.v1.DeleteH\u0000\u0012\u001f\n\u0005react\u0018> \u0001(\u000b2\u000e.chat.v1.ReactH\u0000\u0012\u001f\n\u0005block\u0018? \u0001(\u000b2\u000e.chat.v1.BlockH\u0000\u0012&\n\u0007blocked\u0018@ \u0001(\u000b2\u0013.chat.v1.BlockedGetH\u0000\u0012,\n\fblocked_page\u0018A \u0001(\u000b2\u0014.chat.v1.BlockedPageH\u0000\u0012&\n\u0007devices\u0018B \u0001(\u000b2\u0013.chat.v1.DevicesGetH\u0000\u0012,\n\fdevices_page\u0018C \u0001(\u000b2\u0014.chat.v1.DevicesPageH\u0000\u0012.\n\rdevice_revoke\u0018D \u0001(\u000b2\u0015.chat.v1.DeviceRevokeH\u0000\u0012*\n\u000bprofile_set\u0018E \u0001(\u000b2\u0013.chat.v1.ProfileSetH\u0000\u0012(\n\bprofiles\u0018F \u0001(\u000b2\u0014.chat.v1.ProfilesGetH\u0000\u0012.\n\rprofiles_page\u0018G \u0001(\u000b2\u0015.chat.v1.ProfilesPageH\u0000\u00123\n\u0010account_data_set\u0018H \u0001(\u000b2\u0017.chat.v1.AccountDataSetH\u0000\u0012/\n\faccount_data\u0018I \u0001(\u000b2\u0017.chat.v1.AccountDataGetH\u0000\u00125\n\u0011account_data_page\u0018J \u0001(\u000b2\u0018.chat.v1.AccountDataPageH\u0000\u0012,\n\fmedia_create\u0018N \u0001(\u000b2\u0014.chat.v1.MediaCreateH\u0000\u0012,\n\fmedia_upload\u0018O \u0001(\u000b2\u0014.chat.v1.MediaUploadH\u0000\u0012,\n\fmedia_finish\u0018P \u0001(\u000b2\u0014.chat.v1.MediaFinishH\u0000\u0012,\n\fmedia_delete\u0018Q \u0001(\u000b2\u0014.chat.v1.MediaDeleteH\u0000\u0012(\n\nmedia_list\u0018R \u0001(\u000b2\u0012.chat.v1.MediaListH\u0000\u0012(\n\nmedia_page\u0018S \u0001(\u000b2\u0012.chat.v1.MediaPageH\u0000\u00120\n\u000epush_subscribe\u0018K \u0001(\u000b2\u0016.chat.v1.PushSubscribeH\u0000\u00124\n\u0010push_unsubscribe\u0018L \u0001(\u000b2\u0018.chat.v1.PushUnsubscribeH\u0000\u0012(\n\ngroup_head\u0018M \u0001(\u000b2\u0012.chat.v1.GroupHeadH\u0000\u00123\n\u0010key_packages_put\u0018T \u0001(\u000b2\u0017.chat.v1.KeyPackagesPutH\u0000\u00129\n\u0013key_packages_stored\u0018U \u0001(\u000b2\u001a.chat.v1.KeyPackagesStoredH\u0000\u00127\n\u0012key_packages_claim\u0018V \u0001(\u000b2\u0019.chat.v1.KeyPackagesClaimH\u0000\u0012;\n\u0014key_packages_claimed\u0018W \u0001(\u000b2\u001b.chat.v1.KeyPackagesClaimedH\u0000\u0012(\n\nmls_commit\u0018X \u0001(\u000b2\u0012.chat.v1.MlsCommitH\u0000\u0012$\n\bmls_join\u0018Y \u0001(\u000b2\u0010.chat.v1.MlsJoinH\u0000\u0012-\n\u000bmls_devices\u0018Z \u0001(\u000b2\u0016.chat.v1.MlsDevicesGetH\u0000\u00123\n\u0010mls_devices_page\u0018[ \u0001(\u000b2\u0017.chat.v1.MlsDevicesPageH\u0000\u0012,\n\fvoice_listen\u0018\\ \u0001(\u000b2\u0014.chat.v1.VoiceListenH\u0000\u0012.\n\rfloor_request\u0018] \u0001(\u000b2\u0015.chat.v1.FloorRequestH\u0000\u0012.\n\rfloor_release\u0018^ \u0001(\u000b2\u0015.chat.v1.FloorReleaseH\u0000\u0012\u001f\n\u0005floor\u0018_ \u0001(\u000b2\u000e.chat.v1.FloorH\u0000\u0012\u001f\n\u0005voice\u0018` \u0001(\u000b2\u000e.chat.v1.VoiceH\u0000\u0012.\n\u000bpermissions\u0018d \u0001(\u000b2\u0017.chat.v1.PermissionsGetH\u0000\u00122\n\u000fapp_permissions\u0018e \u0001(\u000b2\u0017.chat.v1.AppPermissionsH\u0000\u00122\n\u000fgroup_configure\u0018f \u0001(\u000b2\u0017.chat.v1.GroupConfigureH\u0000\u0012(\n\ngroup_join\u0018g \u0001(\u000b2\u0012.chat.v1.GroupJoinH\u0000\u0012!\n\u0006report\u0018h \u0001(\u000b2\u000f.chat.v1.ReportH\u0000\u00120\n\u000egroup_sanction\u0018i \u0001(\u000b2\u0016.chat.v1.GroupSanctionH\u0000\u0012*\n\tsanctions\u0018j \u0001(\u000b2\u0015.chat.v1.SanctionsGetH\u0000\u00120\n\u000esanctions_page\u0018k \u0001(\u000b2\u0016.chat.v1.SanctionsPageH\u0000\u0012!\n\u0006search\u0018l \u0001(\u000b2\u000f.chat.v1.SearchH\u0000\u0012*\n\u000bsearch_page\u0018m \u0001(\u000b2\u0013.chat.v1.SearchPageH\u0000\u0012&\n\u0007threads\u0018n \u0001(\u000b2\u0013.chat.v1.ThreadsGetH\u0000\u0012,\n\fthreads_page\u0018o \u0001(\u000b2\u0014.chat.v1.ThreadsPageH\u0000\u0012$\n\u0006thread\u0018p \u0001(\u000b2\u0012.chat.v1.ThreadGetH\u0000\u0012*\n\u000bthread_page\u0018q \u0001(\u000b2\u0013.chat.v1.ThreadPageH\u0000\u0012*\n\u000bthread_mark\u0018r \u0001(\u000b2\u0013.chat.v1.ThreadMarkH\u0000\u0012\u001b\n\u0003pin\u0018s \u0001(\u000b2\f.chat.v1.PinH\u0000\u0012 \n\u0004pins\u0018t \u0001(\u000b2\u0010.chat.v1.PinsGetH\u0000\u0012&\n\tpins_page\u0018u \u0001(\u000b2\u0011.chat.v1.PinsPageH\u0000\u0012$\n\u0006unread\u0018v \u0001(\u000b2\u0012.chat.v1.UnreadGetH\u0000\u0012,\n\funread_total\u0018w \u0001(\u000b2\u0014.chat.v1.UnreadTotalH\u0000\u00123\n\u000eunread_threads\u0018x \u0001(\u000b2\u0019.chat.v1.UnreadThreadsGetH\u0000\u00129\n\u0013unread_threads_page\u0018y \u0001(\u000b2\u001a.chat.v1.UnreadThreadsPageH\u0000\u0012*\n\treactions\u0018z \u0001(\u000b2\u0015.chat.v1.ReactionsGetH\u0000\u00120\n\u000ereactions_page\u0018{ \u0001(\u000b2\u0016.chat.v1.ReactionsPageH\u0000\u0012!\n\u0006signal\u0018| \u0001(\u000b2\u000f.chat.v1.SignalH\u0000B\u0006\n\u0004bodyJ\u0004\ba\u0010d\"%ca\u0001\n\u0005Hello\u0012\u0013\n\u000bmin_version\u0018\u0001 \u0001(\r\u0012\u0013\n\u000bmax_version\u0018\u0002 \u0001(\r\u0012\r\n\u0005token\u0018\u0003 \u0001(\t\u0012\u000e\n\u0006device\u0018\u0004 \u0001(\u0006\u0012\u0014\n\fcapabilities\u0018\u0005 \u0003(\t\u0012\u001f\n\u0006resume\u0018\u0006 \u0001(\u000b2\u000f.chat.v1.Resume\u0012\u001a\n\revent_credits\u0018\u0007 \u0001(\rH\u0000%88\u0001\u0001\u0012\u0013\n\u000bdevice_name\u0018\b \u0001(\tB\u0010\n\u000e_event_credits\"\\\n\u0006Resume\u0012\u0011\n\tinbox_seq\u0018\u0001 \u0001(\u0004\u0012\u0015\n\rmarks_version\u0018\u0002 \u0001(\u0004\u0012\u0012\n\ngeneration\u0018\u0003 \u0001(\r\u0012\u0014\n\fresume_token\u0018\u0004 \u0001(\f\"%bd\u0002\n\u0007Welcome\u0012\u000f\n\u0007version\u0018\u0001 \u0001(\r\u0012\u000f\n\u0007session\u0018\u0002 \u0001(\u0006\u0012\f\n\u0004user\u0018\u0003 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0004 \u0001(\t\u0012\u0016\n\u000eserver_time_ms\u0018\u0005 \u0001(\u0004\u0012\u0014\n\fheartbeat_ms\u0018\u0006 \u0001(\r\u0012\u001f\n\u0006limits\u0018\u0007 \u0001(\u000b2\u000f.chat.v1.Limits\u0012!\n\u0007credits\u0018\b \u0001(\u000b2\u0010.chat.v1.Credits\u0012\u0012\n\ninbox_head\u0018\t \u0001(\u0004\u0012\u0012\n\ngeneration\u0018\n \u0001(\r\u0012\u0014\n\fresume_token\u0018\u000b \u0001(\f\u0012\u0014\n\fcapabilities\u0018\f \u0003(\t\u0012\u0015\n\rmarks_version\u0018\r \u0001(\u0004\u0012\u0017\n\u000fpush_public_key\u0018\u000e \u0001(\f\"%e6\u0001\n\u0006Limits\u0012\u0013\n\u000bframe_bytes\u0018\u0001 \u0001(\r\u0012\u0015\n\rcontent_bytes\u0018\u0002 \u0001(\r\u0012\u0018\n\u0010sends_per_second\u0018\u0003 \u0001(\r\u0012\u0013\n\u000bsends_burst\u0018\u0004 \u0001(\r\u0012\u001e\n\u0016presence_subscriptions\u0018\u0005 \u0001(\r\u0012\u0015\n\rgroup_members\u0018\u0006 \u0001(\r\u0012\u000f\n\u0007devices\u0018\u0007 \u0001(\r\u0012\u0010\n\bmentions\u0018\b \u0001(\r\u0012\u0014\n\fhistory_page\u0018\t \u0001(\r\u0012\u0011\n\tin_flight\u0018\n \u0001(\r\"'\n\u0007Credits\u0012\u000e\n\u0006events\u0018\u0001 \u0001(\r\u0012\f\n\u0004bulk\u0018\u0002 \u0001(\r\"\u0017\n\u0007Resumed\u0012\f\n\u0004from\u0018\u0001 \u0001(\u0004\"#\n\u0003Gap\u0012\u000e\n\u0006oldest\u0018\u0001 \u0001(\u0004\u0012\f\n\u0004head\u0018\u0002 \u0001(\u0004\"0\n\u0006Credit\u0012\u001b\n\u0004lane\u0018\u0001 \u0001(\u000e2\r.chat.v1.Lane\u0012\t\n\u0001n\u0018\u0002 \u0001(\r\"\n\n\bReplaced\"\u0006\n\u0004Ping\"\u001e\n\u0004Pong\u0012\u0016\n\u000eserver_time_ms\u0018\u0001 \u0001(\u0004\"\u0017\n\u0006Reauth\u0012\r\n\u0005token\u0018\u0001 \u0001(\t\"\u001e\n\rTokenExpiring\u0012\r\n\u0005in_ms\u0018\u0001 \u0001(\u0004\"G\n\u0006Goaway\u0012\u000e\n\u0006reason\u0018\u0001 \u0001(\t\u0012\u001b\n\u0013reconnect_within_ms\u0018\u0002 \u0001(\r\u0012\u0010\n\bendpoint\u0018\u0003 \u0001(\t\"h\n\u0005Error\u0012\f\n\u0004code\u0018\u0001 \u0001(\r\u0012\u0011\n\tretryable\u0018\u0002 \u0001(\b\u0012\u0016\n\u000eretry_after_ms\u0018\u0003 \u0001(\r\u0012\u000f\n\u0007message\u0018\u0004 \u0001(\t\u0012\u0015\n\rclient_msg_id\u0018\u0005 \u0001(\f\"\u0006\n\u0004Done\"?\n\u0006Target\u0012\u000e\n\u0004user\u0018\u0001 \u0001(\u0006H\u0000\u0012\u000e\n\u0004name\u0018\u0002 \u0001(\tH\u0000\u0012\u000f\n\u0005group\u0018\u0003 \u0001(\u0006H\u0000B\u0004\n\u0002to\"%df\u0001\n\u0007Content\u0012\u000e\n\u0004text\u0018\u0001 \u0001(\tH\u0000\u0012(\n\u0005media\u0018\u0002 \u0001(\u000b2\u0017.chat.v1.MediaReferenceH\u0000\u0012%25\n\u0006system\u0018\u0003 \u0001(\u000b2\u0013.chat.v1.SystemTextH\u0000\u0012!\n\u0006custom\u0018\u0004 \u0001(\u000b2\u000f.chat.v1.CustomH\u0000\u0012'\n\tencrypted\u0018\u0005 \u0001(\u000b2\u0012.chat.v1.EncryptedH\u0000\u0012\u001f\n\u0006extras\u0018P \u0001(\u000b2\u000f.chat.v1.ExtrasB\u0006\n\u0004kind\"E\n\u0006Extras\u0012\u000e\n\u0006fields\u0018\u0001 \u0001(\t\u0012+\n\nmore_files\u0018\u0002 \u0003(\u000b2\u0017.chat.v1.MediaReference\"%c8\u0001\n\u000eMediaReference\u0012\u000b\n\u0003url\u0018\u0001 \u0001(\t\u0012\u0011\n\tmime_type\u0018\u0002 \u0001(\t\u0012\u0012\n\nsize_bytes\u0018\u0003 \u0001(\u0004\u0012\u000e\n\u0006blake3\u0018\u0004 \u0001(\f\u0012\u000f\n\u0007caption\u0018\u0005 \u0001(\t\u0012\f\n\u0004name\u0018( \u0001(\t\u0012\u0015\n\rthumbnail_url\u0018) \u0001(\t\u0012'\n\ndimensions\u0018* \u0001(\u000b2\u0013.chat.v1.Dimensions\u0012\u0013\n\u000bduration_ms\u0018+ \u0001(\r\"+\n\nDimensions\u0012\r\n\u0005width\u0018\u0001 \u0001(\r\u0012\u000e\n\u0006height\u0018\u0002 \u0001(\r\"\u001a\n\nSystemText\u0012\f\n\u0004text\u0018\u0001 \u0001(\t\"$\n\u0006Custom\u0012\f\n\u0004type\u0018\u0001 \u0001(\t\u0012\f\n\u0004data\u0018\u0002 \u0001(\f\"8\n\tEncrypted\u0012\u000e\n\u0006scheme\u0018\u0001 \u0001(\r\u0012\f\n\u0004data\u0018\u0002 \u0001(\f\u0012\r\n\u0005epoch\u0018, \u0001(\u0004\"%ed\u0001\n\u0004Send\u0012\u0015\n\rclient_msg_id\u0018\u0001 \u0001(\f\u0012\u001b\n\u0002to\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Target\u0012\r\n\u0005after\u0018\u0003 \u0001(\u0003\u0012\u0010\n\babandons\u0018\u0004 \u0001(\f\u0012!\n\u0007content\u0018\u0005 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\breply_to\u0018\u0006 \u0001(\u0003\u0012\u0010\n\bmentions\u0018\u0007 \u0003(\u0006\u0012\u000e\n\u0006silent\u0018\b \u0001(\b\u0012\u000e\n\u0006thread\u0018F \u0001(\u0003\u0012)\n\u000bdeclaration\u0018G \u0001(\u000b2\u0014.chat.v1.Declaration\".\n\u000bDeclaration\u0012\r\n\u0005files\u0018\u0001 \u0003(\t\u0012\u0010\n\breplaces\u0018\u0002 \u0001(\u0003\"r\n\u0004Sent\u0012\u0015\n\rclient_msg_id\u0018\u0001 \u0001(\f\u0012\u000e\n\u0006msg_id\u0018\u0002 \u0001(\u0003\u0012\r\n\u0005ts_ms\u0018\u0003 \u0001(\u0004\u0012\u000b\n\u0003seq\u0018\u0004 \u0001(\u0004\u0012\u0011\n\tduplicate\u0018\u0005 \u0001(\b\u0012\u0014\n\fconversation\u0018\u0006 \u0001(\u0006\",\n\nEventBatch\u0012\u001e\n\u0006events\u0018\u0001 \u0003(\u000b2\u000e.chat.v1.Event\"%f8\u0002\n\u0005Event\u0012\u0011\n\tinbox_seq\u0018\u0001 \u0001(\u0004\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\r\n\u0005ts_ms\u0018\u0004 \u0001(\u0004\u0012\u000e\n\u0006sender\u0018\u0005 \u0001(\u0006\u0012\u0013\n\u000bsender_name\u0018\u0006 \u0001(\t\u0012\u0011\n\tgroup_seq\u0018\u0007 \u0001(\u0004\u0012#\n\u0007message\u0018\b \u0001(\u000b2\u0010.chat.v1.MessageH\u0000\u0012,\n\fgroup_change\u0018\t \u0001(\u000b2\u0014.chat.v1.GroupChangeH\u0000\u0012'\n\toperation\u0018\n \u0001(\u000b2\u0012.chat.v1.OperationH\u0000\u0012\u0011\n\tedited_ms\u0018\u000b \u0001(\u0004\u0012\u000f\n\u0007deleted\u0018\f \u0001(\b\u0012$\n\treactions\u0018\r \u0003(\u000b2\u0011.chat.v1.Reaction\u0012\u0011\n\tas_of_seq\u0018\u000e \u0001(\u0004\u0012\u000e\n\u0006hidden\u0018\u000f \u0001(\bB\u0006\n\u0004what\"%b2\u0001\n\u0007Message\u0012!\n\u0007content\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\breply_to\u0018\u0002 \u0001(\u0003\u0012\u0010\n\bmentions\u0018\u0003 \u0003(\u0006\u0012\u000e\n\u0006silent\u0018\u0004 \u0001(\b\u0012\u0015\n\rclient_msg_id\u0018\u0005 \u0001(\f\u0012\u000e\n\u0006thread\u0018F \u0001(\u0003\u0012)\n\u000bdeclaration\u0018G \u0001(\u000b2\u0014.chat.v1.Declaration\"%84\u0003\n\u000bGroupChange\u0012'\n\u0004kind\u0018\u0001 \u0001(\u000e2\u0019.chat.v1.GroupChange.Kind\u0012 \n\u0007members\u0018\u0002 \u0003(\u000b2\u000f.chat.v1.Member\u0012\f\n\u0004name\u0018\u0003 \u0001(\t\u0012\u000f\n\u0007channel\u0018\u0004 \u0001(\b\u0012\u001f\n\u0003mls\u0018, \u0001(\u000b2\u0012.chat.v1.MlsChange\u0012.\n\u000bpermissions\u0018F \u0001(\u000b2\u0019.chat.v1.GroupPermissions\u0012\u000f\n\u0007deleted\u0018G \u0001(\b\u0012\u0017\n\navatar_url\u0018P \u0001(\tH\u0000%88\u0001\u0001\"%80\u0001\n\u0004Kind\u0012\u0014\n\u0010KIND_UNSPECIFIED\u0010\u0000\u0012\u0010\n\fKIND_CREATED\u0010\u0001\u0012\u000e\n\nKIND_ADDED\u0010\u0002\u0012\u0010\n\fKIND_REMOVED\u0010\u0003\u0012\r\n\tKIND_LEFT\u0010\u0004\u0012\u0010\n\fKIND_RENAMED\u0010\u0005\u0012\r\n\tKIND_ROLE\u0010\u0006B\r\n\u000b_avatar_url\"\u0018\n\u0003Ack\u0012\u0011\n\tinbox_seq\u0018\u0001 \u0001(\u0004\"0\n\u0004Mark\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u0012\n\nseen_up_to\u0018\u0002 \u0001(\u0003\"%84\u0001\n\u0007Receipt\u0012\u0014\n\ffrom_version\u0018\u0001 \u0001(\u0004\u0012\u0012\n\nto_version\u0018\u0002 \u0001(\u0004\u0012\u0014\n\fconversation\u0018\u0003 \u0001(\u0006\u0012\f\n\u0004user\u0018\u0004 \u0001(\u0006\u0012\u0017\n\u000fdelivered_up_to\u0018\u0005 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0006 \u0001(\u0003\"H\n\bMarksGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006follow\u0018\u0002 \u0001(\b\u0012\u000e\n\u0006cursor\u0018\u0003 \u0001(\f\u0012\r\n\u0005limit\u0018\u0004 \u0001(\r\"Z\n\tMarksPage\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\"\n\u0005marks\u0018\u0002 \u0003(\u000b2\u0013.chat.v1.MemberMark\u0012\f\n\u0004next\u0018\u0003 \u0001(\f\u0012\f\n\u0004more\u0018\u0004 \u0001(\b\"G\n\nMemberMark\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\u0017\n\u000fdelivered_up_to\u0018\u0002 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0003 \u0001(\u0003\"q\n\nHistoryGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u0010\n\u0006before\u0018\u0002 \u0001(\u0003H\u0000\u0012\u000f\n\u0005after\u0018\u0003 \u0001(\u0003H\u0000\u0012\u0013\n\tafter_seq\u0018\u0005 \u0001(\u0004H\u0000\u0012\r\n\u0005limit\u0018\u0004 \u0001(\rB\u0006\n\u0004from\"_\n\u000bHistoryPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u001e\n\u0006events\u0018\u0002 \u0003(\u000b2\u000e.chat.v1.Event\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\f\n\u0004next\u0018\u0004 \u0001(\u0003\"f\n\u0010ConversationsGet\u0012\u000e\n\u0006cursor\u0018\u0001 \u0001(\f\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\u0012\u000e\n\u0006ranked\u00185 \u0001(\b\u0012\f\n\u0004only\u00186 \u0003(\u0006\u0012\u0015\n\rchannels_only\u00187 \u0001(\b\"%98\u0001\n\u0011ConversationsPage\u0012,\n\rconversations\u0018\u0001 \u0003(\u000b2\u0015.chat.v1.Conversation\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\u0012\n\ninbox_head\u0018\u0004 \u0001(\u0004\u0012\u0015\n\rmarks_version\u0018\u0005 \u0001(\u0004\u0012\u000e\n\u0006ranked\u00185 \u0001(\b\"%a7\u0002\n\fConversation\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\"\n\nlast_event\u0018\u0003 \u0001(\u000b2\u000e.chat.v1.Event\u0012\u000e\n\u0006unread\u0018\u0004 \u0001(\u0004\u0012\u0017\n\u000fdelivered_up_to\u0018\u0005 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0006 \u0001(\u0003\u0012\u001c\n\u0014peer_delivered_up_to\u0018\u0007 \u0001(\u0003\u0012\u0017\n\u000fpeer_seen_up_to\u0018\b \u0001(\u0003\u0012\u000f\n\u0007channel\u0018\t \u0001(\b\u0012\u0011\n\tgroup_seq\u0018\n \u0001(\u0004\u0012\u0011\n\tencrypted\u0018, \u0001(\b\u0012\u0010\n\bmentions\u0018F \u0001(\r\u0012\u0012\n\navatar_url\u0018P \u0001(\t\"A\n\u0006Member\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u001b\n\u0004role\u0018\u0003 \u0001(\u000e2\r.chat.v1.Role\"|\n\u000bGroupCreate\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u000f\n\u0007members\u0018\u0003 \u0003(\t\u0012\u000f\n\u0007channel\u0018\u0004 \u0001(\b\u0012.\n\u000bpermissions\u0018F \u0001(\u000b2\u0019.chat.v1.GroupPermissions\"a\n\u000bGroupUpdate\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0003 \u0001(\t\u0012\u0017\n\navatar_url\u0018P \u0001(\tH\u0000%88\u0001\u0001B\r\n\u000b_avatar_url\"9\n\bGroupAdd\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u000f\n\u0007members\u0018\u0003 \u0003(\t\"<\n\u000bGroupRemove\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u000f\n\u0007members\u0018\u0003 \u0003(\u0006\"*\n\nGroupLeave\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\"V\n\tGroupRole\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006member\u0018\u0003 \u0001(\u0006\u0012\u001b\n\u0004role\u0018\u0004 \u0001(\u000e2\r.chat.v1.Role\"\u0019\n\bGroupGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\"%99\u0002\n\nGroupState\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u000f\n\u0007members\u0018\u0003 \u0001(\r\u0012\u001e\n\u0007my_role\u0018\u0004 \u0001(\u000e2\r.chat.v1.Role\u0012\u0011\n\tgroup_seq\u0018\u0005 \u0001(\u0004\u0012\u000e\n\u0006msg_id\u0018\u0006 \u0001(\u0003\u0012\u0011\n\tduplicate\u0018\u0007 \u0001(\b\u0012\r\n\u0005epoch\u0018\b \u0001(\u0004\u0012\u000f\n\u0007channel\u0018\t \u0001(\b\u0012.\n\u000bpermissions\u0018F \u0001(\u000b2\u0019.chat.v1.GroupPermissions\u0012\u0013\n\u000bexternal_id\u0018G \u0001(\t\u0012\u000e\n\u0006custom\u0018H \u0001(\t\u0012\u0012\n\navatar_url\u0018P \u0001(\t\":\n\nMembersGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006cursor\u0018\u0002 \u0001(\f\u0012\r\n\u0005limit\u0018\u0003 \u0001(\r\"Z\n\u000bMembersPage\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012 \n\u0007members\u0018\u0002 \u0003(\u000b2\u000f.chat.v1.Member\u0012\f\n\u0004next\u0018\u0003 \u0001(\f\u0012\f\n\u0004more\u0018\u0004 \u0001(\b\"\"\n\u0011PresenceSubscribe\u0012\r\n\u0005users\u0018\u0001 \u0003(\u0006\"U\n\bPresence\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012%25\n\u0005state\u0018\u0002 \u0001(\u000e2\u0016.chat.v1.PresenceState\u0012\u0014\n\flast_seen_ms\u0018\u0003 \u0001(\u0004\"8\n\u0006Typing\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\n\n\u0002on\u0018\u0002 \u0001(\b\u0012\f\n\u0004user\u0018\u0003 \u0001(\u0006\"H\n\u0006Signal\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004user\u0018\u0002 \u0001(\u0006\u0012\f\n\u0004type\u0018\u0003 \u0001(\t\u0012\f\n\u0004data\u0018\u0004 \u0001(\t\"p\n\u0004Edit\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012!\n\u0007content\u0018\u0004 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\bmentions\u0018\u0005 \u0003(\u0006\"S\n\u0006Delete\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\u0014\n\ffor_everyone\u0018\u0004 \u0001(\b\"[\n\u0005React\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\r\n\u0005emoji\u0018\u0004 \u0001(\t\u0012\u000e\n\u0006remove\u0018\u0005 \u0001(\b\"%c2\u0001\n\tOperation\u0012\u000e\n\u0006target\u0018\u0001 \u0001(\u0003\u0012\r\n\u0005op_id\u0018\u0002 \u0001(\f\u0012!\n\u0006edited\u0018\u0003 \u0001(\u000b2\u000f.chat.v1.EditedH\u0000\u0012#\n\u0007deleted\u0018\u0004 \u0001(\u000b2\u0010.chat.v1.DeletedH\u0000\u0012#\n\u0007reacted\u0018\u0005 \u0001(\u000b2\u0010.chat.v1.ReactedH\u0000\u0012!\n\u0006pinned\u0018F \u0001(\u000b2\u000f.chat.v1.PinnedH\u0000B\u0006\n\u0004kind\"=\n\u0006Edited\u0012!\n\u0007content\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.Content\u0012\u0010\n\bmentions\u0018\u0002 \u0003(\u0006\"\u001f\n\u0007Deleted\u0012\u0014\n\ffor_everyone\u0018\u0001 \u0001(\b\")\n\u0007Reacted\u0012\r\n\u0005emoji\u0018\u0001 \u0001(\t\u0012\u000f\n\u0007removed\u0018\u0002 \u0001(\b\"6\n\bReaction\u0012\r\n\u0005emoji\u0018\u0001 \u0001(\t\u0012\r\n\u0005count\u0018\u0002 \u0001(\r\u0012\f\n\u0004mine\u0018\u0003 \u0001(\b\"7\n\u0005Block\u0012\u001d\n\u0004user\u0018\u0001 \u0001(\u000b2\u000f.chat.v1.Target\u0012\u000f\n\u0007blocked\u0018\u0002 \u0001(\b\"+\n\nBlockedGet\u0012\u000e\n\u0006cursor\u0018\u0001 \u0001(\f\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\"I\n\u000bBlockedPage\u0012\u001e\n\u0005users\u0018\u0001 \u0003(\u000b2\u000f.chat.v1.Member\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"\f\n\nDevicesGet\"/\n\u000bDevicesPage\u0012 \n\u0007devices\u0018\u0001 \u0003(\u000b2\u000f.chat.v1.Device\"M\n\u0006Device\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u0014\n\flast_seen_ms\u0018\u0003 \u0001(\u0004\u0012\u000f\n\u0007current\u0018\u0004 \u0001(\b\"\u001e\n\fDeviceRevoke\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\"%80\u0001\n\nProfileSet\u0012\u0019\n\fdisplay_name\u0018\u0001 \u0001(\tH\u0000%88\u0001\u0001\u0012\u0017\n\navatar_url\u0018\u0002 \u0001(\tH\u0001%88\u0001\u0001\u0012\u0013\n\u0006custom\u0018\u0003 \u0001(\tH\u0002%88\u0001\u0001B\u000f\n\r_display_nameB\r\n\u000b_avatar_urlB\t\n\u0007_custom\"+\n\u000bProfilesGet\u0012\r\n\u0005users\u0018\u0001 \u0003(\u0006\u0012\r\n\u0005names\u0018\u0002 \u0003(\t\"2\n\fProfilesPage\u0012\"\n\bprofiles\u0018\u0001 \u0003(\u000b2\u0010.chat.v1.Profile\"p\n\u0007Profile\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u0014\n\fdisplay_name\u0018\u0003 \u0001(\t\u0012\u0012\n\navatar_url\u0018\u0004 \u0001(\t\u0012\u000e\n\u0006custom\u0018\u0005 \u0001(\t\u0012\u000f\n\u0007version\u0018\u0006 \u0001(\u0004\"B\n\u000eAccountDataSet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000b\n\u0003key\u0018\u0002 \u0001(\t\u0012\r\n\u0005value\u0018\u0003 \u0001(\f\"6\n\u000eAccountDataGet\u0012\u0015\n\rsince_version\u0018\u0001 \u0001(\u0004\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\"X\n\u000fAccountDataPage\u0012&\n\u0007entries\u0018\u0001 \u0003(\u000b2\u0015.chat.v1.AccountDatum\u0012\u000f\n\u0007version\u0018\u0002 \u0001(\u0004\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"Q\n\fAccountDatum\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000b\n\u0003key\u0018\u0002 \u0001(\t\u0012\r\n\u0005value\u0018\u0003 \u0001(\f\u0012\u000f\n\u0007version\u0018\u0004 \u0001(\u0004\"]\n\rPushSubscribe\u0012\u001f\n\u0003web\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.WebPushH\u0000\u0012%25\n\u0006native\u0018\u0002 \u0001(\u000b2\u0013.chat.v1.NativePushH\u0000B\u0004\n\u0002to\"9\n\u0007WebPush\u0012\u0010\n\bendpoint\u0018\u0001 \u0001(\t\u0012\u000e\n\u0006p256dh\u0018\u0002 \u0001(\f\u0012\f\n\u0004auth\u0018\u0003 \u0001(\f\"-\n\nNativePush\u0012\u0010\n\bprovider\u0018\u0001 \u0001(\t\u0012\r\n\u0005token\u0018\u0002 \u0001(\t\"\u0011\n\u000fPushUnsubscribe\"_\n\u000eKeyPackagesPut\u0012\u0015\n\rsignature_key\u0018\u0001 \u0001(\f\u0012\u0010\n\bpackages\u0018\u0002 \u0003(\f\u0012\u0013\n\u000blast_resort\u0018\u0003 \u0001(\f\u0012\u000f\n\u0007replace\u0018\u0004 \u0001(\b\"?\n\u0011KeyPackagesStored\u0012\u0011\n\tavailable\u0018\u0001 \u0001(\r\u0012\u0017\n\u000fhas_last_resort\u0018\u0002 \u0001(\b\"Q\n\u0010KeyPackagesClaim\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u001d\n\u0004user\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Target\u0012\u000f\n\u0007devices\u0018\u0003 \u0003(\u0006\"I\n\u0012KeyPackagesClaimed\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012%25\n\bpackages\u0018\u0002 \u0003(\u000b2\u0013.chat.v1.KeyPackage\"?\n\nKeyPackage\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004data\u0018\u0002 \u0001(\f\u0012\u0013\n\u000blast_resort\u0018\u0003 \u0001(\b\")\n\tMlsDevice\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006device\u0018\u0002 \u0001(\u0006\"%a0\u0002\n\tMlsCommit\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0003 \u0001(\u0004\u0012\u000e\n\u0006commit\u0018\u0004 \u0001(\f\u0012\u000f\n\u0007welcome\u0018\u0005 \u0001(\f\u0012!\n\u0005added\u0018\u0006 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012#\n\u0007removed\u0018\u0007 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012#\n\u0007skipped\u0018\b \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\f\n\u0004name\u0018\t \u0001(\t\u0012\u0013\n\u000badd_members\u0018\n \u0003(\t\u0012\u0016\n\u000eremove_members\u0018\u000b \u0003(\u0006\u0012\r\n\u0005reset\u0018\f \u0001(\b\u0012\u000e\n\u0006direct\u0018\r \u0001(\r\"6\n\u0007MlsJoin\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0003 \u0001(\u0004\"%a2\u0001\n\tMlsChange\u0012\u000e\n\u0006device\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0002 \u0001(\u0004\u0012\u000e\n\u0006commit\u0018\u0003 \u0001(\f\u0012\u000f\n\u0007welcome\u0018\u0004 \u0001(\f\u0012!\n\u0005added\u0018\u0005 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012#\n\u0007removed\u0018\u0006 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\r\n\u0005reset\u0018\u0007 \u0001(\b\"\u001e\n\rMlsDevicesGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\"%b5\u0001\n\u000eMlsDevicesPage\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0002 \u0001(\u0004\u0012#\n\u0007devices\u0018\u0003 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012%25\n\tto_remove\u0018\u0004 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\"\n\u0006to_add\u0018\u0005 \u0003(\u000b2\u0012.chat.v1.MlsDevice\u0012\u0015\n\rcommit_needed\u0018\u0006 \u0001(\b\"%90\u0001\n\fMlsPlaintext\u0012#\n\u0007message\u0018\u0001 \u0001(\u000b2\u0010.chat.v1.MessageH\u0000\u0012'\n\toperation\u0018\u0002 \u0001(\u000b2\u0012.chat.v1.OperationH\u0000\u0012*\n\nattachment\u0018\u0003 \u0001(\u000b2\u0016.chat.v1.AttachmentKeyB\u0006\n\u0004what\";\n\rAttachmentKey\u0012\u000b\n\u0003key\u0018\u0001 \u0001(\f\u0012\r\n\u0005nonce\u0018\u0002 \u0001(\f\u0012\u000e\n\u0006sha256\u0018\u0003 \u0001(\f\"1\n\u000bVoiceListen\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004stop\u0018\u0002 \u0001(\b\"A\n\fFloorRequest\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005epoch\u0018\u0002 \u0001(\u0004\u0012\f\n\u0004salt\u0018\u0003 \u0001(\f\"A\n\fFloorRelease\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004term\u0018\u0002 \u0001(\u0004\u0012\r\n\u0005grant\u0018\u0003 \u0001(\u0004\"%d0\u0002\n\u0005Floor\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004term\u0018\u0002 \u0001(\u0004\u0012\r\n\u0005grant\u0018\u0003 \u0001(\u0004\u0012\u000f\n\u0007speaker\u0018\u0004 \u0001(\u0006\u0012\u0014\n\fspeaker_name\u0018\u0005 \u0001(\t\u0012\f\n\u0004mine\u0018\u0006 \u0001(\b\u0012\u001f\n\u0003end\u0018\u0007 \u0001(\u000e2\u0012.chat.v1.Floor.End\u0012\u0014\n\fremaining_ms\u0018\b \u0001(\r\u0012\u000f\n\u0007packets\u0018\t \u0001(\r\u0012\r\n\u0005epoch\u0018\n \u0001(\u0004\u0012\f\n\u0004salt\u0018\u000b \u0001(\f\u0012\u000f\n\u0007removed\u0018\f \u0001(\b\"i\n\u0003End\u0012\f\n\bEND_NONE\u0010\u0000\u0012\u0010\n\fEND_RELEASED\u0010\u0001\u0012\u000e\n\nEND_SILENT\u0010\u0002\u0012\u0012\n\u000eEND_TIME_LIMIT\u0010\u0003\u0012\f\n\bEND_LOST\u0010\u0004\u0012\u0010\n\fEND_NOT_HELD\u0010\u0005\"U\n\u0005Voice\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004term\u0018\u0002 \u0001(\u0004\u0012\r\n\u0005grant\u0018\u0003 \u0001(\u0004\u0012\u000b\n\u0003seq\u0018\u0004 \u0001(\r\u0012\f\n\u0004data\u0018\u0005 \u0001(\f\"w\n\u000bMediaCreate\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\u0012\u0012\n\nsize_bytes\u0018\u0002 \u0001(\u0004\u0012\u0011\n\tmime_type\u0018\u0003 \u0001(\t\u0012\f\n\u0004name\u0018\u0004 \u0001(\t\u0012\u0011\n\tresumable\u0018\u0005 \u0001(\b\u0012\u0014\n\fconversation\u0018\u0006 \u0001(\u0006\"i\n\u000bMediaUpload\u0012 \n\u0004file\u0018\u0001 \u0001(\u000b2\u0012.chat.v1.MediaFile\u0012!\n\u0005parts\u0018\u0002 \u0003(\u000b2\u0012.chat.v1.MediaPart\u0012\u0015\n\rmissing_bytes\u0018\u0003 \u0001(\u0004\"<\n\tMediaPart\u0012\u000e\n\u0006offset\u0018\u0001 \u0001(\u0004\u0012\u0012\n\nsize_bytes\u0018\u0002 \u0001(\r\u0012\u000b\n\u0003url\u0018\u0003 \u0001(\t\"%7f\n\tMediaFile\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\u0012\u000b\n\u0003url\u0018\u0002 \u0001(\t\u0012\u0012\n\nsize_bytes\u0018\u0003 \u0001(\u0004\u0012\u0011\n\tmime_type\u0018\u0004 \u0001(\t\u0012\f\n\u0004name\u0018\u0005 \u0001(\t\u0012\u0012\n\ncreated_ms\u0018\u0006 \u0001(\u0004\u0012\u0010\n\bfinished\u0018\u0007 \u0001(\b\"\u0019\n\u000bMediaFinish\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\"\u0019\n\u000bMediaDelete\u0012\n\n\u0002id\u0018\u0001 \u0001(\u0006\"\u001a\n\tMediaList\u0012\r\n\u0005after\u0018\u0001 \u0001(\u0006\"y\n\tMediaPage\u0012!\n\u0005files\u0018\u0001 \u0003(\u000b2\u0012.chat.v1.MediaFile\u0012\f\n\u0004next\u0018\u0002 \u0001(\u0006\u0012\u0012\n\nused_bytes\u0018\u0003 \u0001(\u0004\u0012\u0013\n\u000bquota_bytes\u0018\u0004 \u0001(\u0004\u0012\u0012\n\nfile_bytes\u0018\u0005 \u0001(\u0004\"]\n\tGroupHead\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u0011\n\tgroup_seq\u0018\u0002 \u0001(\u0004\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\u001e\n\u0006events\u0018\u0004 \u0003(\u000b2\u000e.chat.v1.Event\"\u0010\n\u000ePermissionsGet\"%ac\u0001\n\u000eAppPermissions\u0012\u0014\n\fstart_direct\u0018\u0001 \u0001(\b\u0012\u0015\n\rcreate_groups\u0018\u0002 \u0001(\b\u0012\u0017\n\u000fcreate_channels\u0018\u0003 \u0001(\b\u0012\u000e\n\u0006upload\u0018\u0004 \u0001(\b\u0012\u0018\n\u0010set_display_name\u0018\u0005 \u0001(\b\u0012\u0016\n\u000eset_avatar_url\u0018\u0006 \u0001(\b\u0012\u0012\n\nset_custom\u0018\u0007 \u0001(\b\"%fe\u0002\n\u0010GroupPermissions\u0012\u001e\n\u0004post\u0018\u0001 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012\u001d\n\u0003add\u0018\u0002 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012 \n\u0006remove\u0018\u0003 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012 \n\u0006rename\u0018\u0004 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012 \n\u0006manage\u0018\u0005 \u0001(\u000e2\u0010.chat.v1.Allowed\u0012\u0011\n\u0004open\u0018\u0006 \u0001(\bH\u0000%88\u0001\u0001\u0012\u001c\n\u000fearlier_history\u0018\u0007 \u0001(\bH\u0001%88\u0001\u0001\u0012\u001e\n\u0011slow_mode_seconds\u0018\b \u0001(\rH\u0002%88\u0001\u0001\u0012\u001d\n\u0003pin\u0018\t \u0001(\u000e2\u0010.chat.v1.Allowed\u0012\"\n\bmoderate\u0018\n \u0001(\u000e2\u0010.chat.v1.AllowedB\u0007\n\u0005_openB\u0012\n\u0010_earlier_historyB\u0014\n\u0012_slow_mode_seconds\"^\n\u000eGroupConfigure\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012.\n\u000bpermissions\u0018\u0003 \u0001(\u000b2\u0019.chat.v1.GroupPermissions\">\n\tGroupJoin\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u0013\n\u000bexternal_id\u0018\u0003 \u0001(\t\"a\n\u0006Report\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0002 \u0001(\u0003\u0012\u000e\n\u0006reason\u0018\u0003 \u0001(\t\u0012!\n\u0007content\u0018\u0004 \u0001(\u000b2\u0010.chat.v1.Content\"%91\u0001\n\rGroupSanction\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\r\n\u0005group\u0018\u0002 \u0001(\u0006\u0012\u001d\n\u0004user\u0018\u0003 \u0001(\u000b2\u000f.chat.v1.Target\u0012\u000b\n\u0003ban\u0018\u0004 \u0001(\b\u0012\f\n\u0004lift\u0018\u0005 \u0001(\b\u0012\u0018\n\u0010duration_seconds\u0018\u0006 \u0001(\r\u0012\u000e\n\u0006reason\u0018\u0007 \u0001(\t\"<\n\fSanctionsGet\u0012\r\n\u0005group\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006cursor\u0018\u0002 \u0001(\f\u0012\r\n\u0005limit\u0018\u0003 \u0001(\r\"Q\n\rSanctionsPage\u0012$\n\tsanctions\u0018\u0001 \u0003(\u000b2\u0011.chat.v1.Sanction\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"g\n\bSanction\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004name\u0018\u0002 \u0001(\t\u0012\u000b\n\u0003ban\u0018\u0003 \u0001(\b\u0012\u000e\n\u0006reason\u0018\u0004 \u0001(\t\u0012\u0010\n\bsince_ms\u0018\u0005 \u0001(\u0004\u0012\u0010\n\buntil_ms\u0018\u0006 \u0001(\u0004\"q\n\u0006Search\u0012\r\n\u0005query\u0018\u0001 \u0001(\t\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006sender\u0018\u0003 \u0001(\u0006\u0012\u0013\n\u000battachments\u0018\u0004 \u0001(\b\u0012\u000e\n\u0006cursor\u0018\u0005 \u0001(\f\u0012\r\n\u0005limit\u0018\u0006 \u0001(\r\"%8d\u0001\n\nSearchPage\u0012\u001e\n\u0006events\u0018\u0001 \u0003(\u000b2\u000e.chat.v1.Event\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\u000e\n\u0006others\u0018\u0004 \u0003(\f\u0012\u000f\n\u0007reached\u0018\u0005 \u0001(\u0003\u0012\u000f\n\u0007scanned\u0018\u0006 \u0001(\u0004\u0012\u0011\n\tremaining\u0018\u0007 \u0001(\u0004\"P\n\nThreadsGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006before\u0018\u0002 \u0001(\u0003\u0012\r\n\u0005after\u0018\u0003 \u0001(\u0003\u0012\r\n\u0005limit\u0018\u0004 \u0001(\r\"a\n\u000bThreadsPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012 \n\u0007threads\u0018\u0002 \u0003(\u000b2\u000f.chat.v1.Thread\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\f\n\u0004next\u0018\u0004 \u0001(\u0003\"%83\u0001\n\u0006Thread\u0012\f\n\u0004root\u0018\u0001 \u0001(\u0003\u0012\u000f\n\u0007replies\u0018\u0002 \u0001(\u0004\u0012\"\n\nlast_reply\u0018\u0003 \u0001(\u000b2\u000e.chat.v1.Event\u0012\u0012\n\ntakes_part\u0018\u0004 \u0001(\b\u0012\u000e\n\u0006unread\u0018\u0005 \u0001(\u0004\u0012\u0012\n\nseen_up_to\u0018\u0006 \u0001(\u0003\"i\n\tThreadGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004root\u0018\u0002 \u0001(\u0003\u0012\u0010\n\u0006before\u0018\u0003 \u0001(\u0003H\u0000\u0012\u000f\n\u0005after\u0018\u0004 \u0001(\u0003H\u0000\u0012\r\n\u0005limit\u0018\u0005 \u0001(\rB\u0006\n\u0004from\"%9d\u0001\n\nThreadPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u001f\n\u0006thread\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Thread\u0012\u001c\n\u0004root\u0018\u0003 \u0001(\u000b2\u000e.chat.v1.Event\u0012\u001e\n\u0006events\u0018\u0004 \u0003(\u000b2\u000e.chat.v1.Event\u0012\f\n\u0004more\u0018\u0005 \u0001(\b\u0012\f\n\u0004next\u0018\u0006 \u0001(\u0003\"D\n\nThreadMark\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\f\n\u0004root\u0018\u0002 \u0001(\u0003\u0012\u0012\n\nseen_up_to\u0018\u0003 \u0001(\u0003\"J\n\u0003Pin\u0012\r\n\u0005op_id\u0018\u0001 \u0001(\f\u0012\u0014\n\fconversation\u0018\u0002 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0003 \u0001(\u0003\u0012\u000e\n\u0006remove\u0018\u0004 \u0001(\b\"\u0019\n\u0006Pinned\u0012\u000f\n\u0007removed\u0018\u0001 \u0001(\b\"/\n\u0007PinsGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006before\u0018\u0002 \u0001(\u0003\"b\n\bPinsPage\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012$\n\u0004pins\u0018\u0002 \u0003(\u000b2\u0016.chat.v1.PinnedMessage\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\u0012\f\n\u0004next\u0018\u0004 \u0001(\u0003\"d\n\rPinnedMessage\u0012\u000e\n\u0006msg_id\u0018\u0001 \u0001(\u0003\u0012\u0011\n\tpinned_by\u0018\u0002 \u0001(\u0006\u0012\u0011\n\tpinned_ms\u0018\u0003 \u0001(\u0004\u0012\u001d\n\u0005event\u0018\u0004 \u0001(\u000b2\u000e.chat.v1.Event\"\u000b\n\tUnreadGet\"6\n\u000bUnreadTotal\u0012\u0010\n\bmessages\u0018\u0001 \u0001(\u0004\u0012\u0015\n\rconversations\u0018\u0002 \u0001(\u0004\"1\n\u0010UnreadThreadsGet\u0012\u000e\n\u0006cursor\u0018\u0001 \u0001(\f\u0012\r\n\u0005limit\u0018\u0002 \u0001(\r\"W\n\u0011UnreadThreadsPage\u0012&\n\u0007threads\u0018\u0001 \u0003(\u000b2\u0015.chat.v1.UnreadThread\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"E\n\fUnreadThread\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u001f\n\u0006thread\u0018\u0002 \u0001(\u000b2\u000f.chat.v1.Thread\"b\n\fReactionsGet\u0012\u0014\n\fconversation\u0018\u0001 \u0001(\u0006\u0012\u000e\n\u0006msg_id\u0018\u0002 \u0001(\u0003\u0012\r\n\u0005emoji\u0018\u0003 \u0001(\t\u0012\u000e\n\u0006cursor\u0018\u0004 \u0001(\f\u0012\r\n\u0005limit\u0018\u0005 \u0001(\r\"O\n\rReactionsPage\u0012\"\n\breactors\u0018\u0001 \u0003(\u000b2\u0010.chat.v1.Reactor\u0012\f\n\u0004next\u0018\u0002 \u0001(\f\u0012\f\n\u0004more\u0018\u0003 \u0001(\b\"&\n\u0007Reactor\u0012\f\n\u0004user\u0018\u0001 \u0001(\u0006\u0012\r\n\u0005emoji\u0018\u0002 \u0001(\t*&\n\u0004Lane\u0012\u000f\n\u000bLANE_EVENTS\u0010\u0000\u0012\r\n\tLANE_BULK\u0010\u0001*M\n\u0004Role\u0012\u0014\n\u0010ROLE_UNSPECIFIED\u0010\u0000\u0012\u000f\n\u000bROLE_MEMBER\u0010\u0001\u0012\u000e\n\nROLE_ADMIN\u0010\u0002\u0012\u000e\n\nROLE_OWNER\u0010\u0003*F\n\rPresenceState\u0012\u001a\n\u0016PRESENCE_STATE_OFFLINE\u0010\u0000\u0012\u0019\n\u0015PRESENCE_STATE_ONLINE\u0010\u0001*t\n\u0007Allowed\u0012\u0017\n\u0013ALLOWED_UNSPECIFIED\u0010\u0000\u0012\u0013\n\u000fALLOWED_MEMBERS\u0010\u0001\u0012\u0012\n\u000eALLOWED_ADMINS\u0010\u0002\u0012\u0012\n\u000eALLOWED_OWNERS\u0010\u0003\u0012\u0013\n\u000fALLOWED_BACKEND\u0010\u0004b\u0006proto3");
 
 /**
  * @generated from message chat.v1.Frame
@@ -1655,6 +1655,13 @@ export type Send = Message$1<"chat.v1.Send"> & {
    * @generated from field: int64 thread = 70;
    */
   thread: bigint;
+
+  /**
+   * Only an encrypted message needs it.
+   *
+   * @generated from field: chat.v1.Declaration declaration = 71;
+   */
+  declaration?: Declaration | undefined;
 };
 
 /**
@@ -1663,6 +1670,34 @@ export type Send = Message$1<"chat.v1.Send"> & {
  */
 export const SendSchema: GenMessage<Send> = /*@__PURE__*/
   messageDesc(file_chat, 25);
+
+/**
+ * What the server must know of an encrypted message to keep its files for as long as the message.
+ *
+ * @generated from message chat.v1.Declaration
+ */
+export type Declaration = Message$1<"chat.v1.Declaration"> & {
+  /**
+   * The URLs of the uploaded files that the plaintext names, without their keys.
+   *
+   * @generated from field: repeated string files = 1;
+   */
+  files: string[];
+
+  /**
+   * The msg_id of the message that the plaintext edits, whose files these replace; 0 for none.
+   *
+   * @generated from field: int64 replaces = 2;
+   */
+  replaces: bigint;
+};
+
+/**
+ * Describes the message chat.v1.Declaration.
+ * Use `create(DeclarationSchema)` to create a new message.
+ */
+export const DeclarationSchema: GenMessage<Declaration> = /*@__PURE__*/
+  messageDesc(file_chat, 26);
 
 /**
  * Server to client, answers SEND: the message is committed. It also answers EDIT,
@@ -1717,7 +1752,7 @@ export type Sent = Message$1<"chat.v1.Sent"> & {
  * Use `create(SentSchema)` to create a new message.
  */
 export const SentSchema: GenMessage<Sent> = /*@__PURE__*/
-  messageDesc(file_chat, 26);
+  messageDesc(file_chat, 27);
 
 /**
  * Server to client: events of the inbox, in order, as far as there are credits.
@@ -1736,7 +1771,7 @@ export type EventBatch = Message$1<"chat.v1.EventBatch"> & {
  * Use `create(EventBatchSchema)` to create a new message.
  */
 export const EventBatchSchema: GenMessage<EventBatch> = /*@__PURE__*/
-  messageDesc(file_chat, 27);
+  messageDesc(file_chat, 28);
 
 /**
  * Part of EVENT and of pages: one entry of an inbox.
@@ -1862,7 +1897,7 @@ export type Event = Message$1<"chat.v1.Event"> & {
  * Use `create(EventSchema)` to create a new message.
  */
 export const EventSchema: GenMessage<Event> = /*@__PURE__*/
-  messageDesc(file_chat, 28);
+  messageDesc(file_chat, 29);
 
 /**
  * Part of an event: a chat message.
@@ -1903,6 +1938,13 @@ export type Message = Message$1<"chat.v1.Message"> & {
    * @generated from field: int64 thread = 70;
    */
   thread: bigint;
+
+  /**
+   * That of the SEND.
+   *
+   * @generated from field: chat.v1.Declaration declaration = 71;
+   */
+  declaration?: Declaration | undefined;
 };
 
 /**
@@ -1910,7 +1952,7 @@ export type Message = Message$1<"chat.v1.Message"> & {
  * Use `create(MessageSchema)` to create a new message.
  */
 export const MessageSchema: GenMessage<Message> = /*@__PURE__*/
-  messageDesc(file_chat, 29);
+  messageDesc(file_chat, 30);
 
 /**
  * Part of an event: a group changed.
@@ -1981,7 +2023,7 @@ export type GroupChange = Message$1<"chat.v1.GroupChange"> & {
  * Use `create(GroupChangeSchema)` to create a new message.
  */
 export const GroupChangeSchema: GenMessage<GroupChange> = /*@__PURE__*/
-  messageDesc(file_chat, 30);
+  messageDesc(file_chat, 31);
 
 /**
  * @generated from enum chat.v1.GroupChange.Kind
@@ -2027,7 +2069,7 @@ export enum GroupChange_Kind {
  * Describes the enum chat.v1.GroupChange.Kind.
  */
 export const GroupChange_KindSchema: GenEnum<GroupChange_Kind> = /*@__PURE__*/
-  enumDesc(file_chat, 30, 0);
+  enumDesc(file_chat, 31, 0);
 
 /**
  * Client to server: this device has every event up to here. Not answered.
@@ -2046,7 +2088,7 @@ export type Ack = Message$1<"chat.v1.Ack"> & {
  * Use `create(AckSchema)` to create a new message.
  */
 export const AckSchema: GenMessage<Ack> = /*@__PURE__*/
-  messageDesc(file_chat, 31);
+  messageDesc(file_chat, 32);
 
 /**
  * Client to server: the user has seen a conversation up to here. Not answered;
@@ -2073,7 +2115,7 @@ export type Mark = Message$1<"chat.v1.Mark"> & {
  * Use `create(MarkSchema)` to create a new message.
  */
 export const MarkSchema: GenMessage<Mark> = /*@__PURE__*/
-  messageDesc(file_chat, 32);
+  messageDesc(file_chat, 33);
 
 /**
  * Server to client: a user's delivery and read marks in a conversation. They never decrease.
@@ -2125,7 +2167,7 @@ export type Receipt = Message$1<"chat.v1.Receipt"> & {
  * Use `create(ReceiptSchema)` to create a new message.
  */
 export const ReceiptSchema: GenMessage<Receipt> = /*@__PURE__*/
-  messageDesc(file_chat, 33);
+  messageDesc(file_chat, 34);
 
 /**
  * Client to server: the marks of a group's members. Answered by MARKS_PAGE.
@@ -2165,7 +2207,7 @@ export type MarksGet = Message$1<"chat.v1.MarksGet"> & {
  * Use `create(MarksGetSchema)` to create a new message.
  */
 export const MarksGetSchema: GenMessage<MarksGet> = /*@__PURE__*/
-  messageDesc(file_chat, 34);
+  messageDesc(file_chat, 35);
 
 /**
  * Server to client, answers MARKS.
@@ -2203,7 +2245,7 @@ export type MarksPage = Message$1<"chat.v1.MarksPage"> & {
  * Use `create(MarksPageSchema)` to create a new message.
  */
 export const MarksPageSchema: GenMessage<MarksPage> = /*@__PURE__*/
-  messageDesc(file_chat, 35);
+  messageDesc(file_chat, 36);
 
 /**
  * Part of MARKS_PAGE.
@@ -2232,7 +2274,7 @@ export type MemberMark = Message$1<"chat.v1.MemberMark"> & {
  * Use `create(MemberMarkSchema)` to create a new message.
  */
 export const MemberMarkSchema: GenMessage<MemberMark> = /*@__PURE__*/
-  messageDesc(file_chat, 36);
+  messageDesc(file_chat, 37);
 
 /**
  * Client to server: a page of a conversation, in the order of msg_id. Answered by
@@ -2289,7 +2331,7 @@ export type HistoryGet = Message$1<"chat.v1.HistoryGet"> & {
  * Use `create(HistoryGetSchema)` to create a new message.
  */
 export const HistoryGetSchema: GenMessage<HistoryGet> = /*@__PURE__*/
-  messageDesc(file_chat, 37);
+  messageDesc(file_chat, 38);
 
 /**
  * Server to client, answers HISTORY. `events` in the order asked for: falling with
@@ -2328,7 +2370,7 @@ export type HistoryPage = Message$1<"chat.v1.HistoryPage"> & {
  * Use `create(HistoryPageSchema)` to create a new message.
  */
 export const HistoryPageSchema: GenMessage<HistoryPage> = /*@__PURE__*/
-  messageDesc(file_chat, 38);
+  messageDesc(file_chat, 39);
 
 /**
  * Client to server: the user's conversations, the one with the newest event first.
@@ -2379,7 +2421,7 @@ export type ConversationsGet = Message$1<"chat.v1.ConversationsGet"> & {
  * Use `create(ConversationsGetSchema)` to create a new message.
  */
 export const ConversationsGetSchema: GenMessage<ConversationsGet> = /*@__PURE__*/
-  messageDesc(file_chat, 39);
+  messageDesc(file_chat, 40);
 
 /**
  * Server to client, answers CONVERSATIONS.
@@ -2433,7 +2475,7 @@ export type ConversationsPage = Message$1<"chat.v1.ConversationsPage"> & {
  * Use `create(ConversationsPageSchema)` to create a new message.
  */
 export const ConversationsPageSchema: GenMessage<ConversationsPage> = /*@__PURE__*/
-  messageDesc(file_chat, 40);
+  messageDesc(file_chat, 41);
 
 /**
  * Part of CONVERSATIONS_PAGE.
@@ -2530,7 +2572,7 @@ export type Conversation = Message$1<"chat.v1.Conversation"> & {
  * Use `create(ConversationSchema)` to create a new message.
  */
 export const ConversationSchema: GenMessage<Conversation> = /*@__PURE__*/
-  messageDesc(file_chat, 41);
+  messageDesc(file_chat, 42);
 
 /**
  * Part of GROUP_CHANGE and MEMBERS_PAGE.
@@ -2559,7 +2601,7 @@ export type Member = Message$1<"chat.v1.Member"> & {
  * Use `create(MemberSchema)` to create a new message.
  */
 export const MemberSchema: GenMessage<Member> = /*@__PURE__*/
-  messageDesc(file_chat, 42);
+  messageDesc(file_chat, 43);
 
 /**
  * Client to server: a new group. Answered by GROUP_STATE.
@@ -2606,7 +2648,7 @@ export type GroupCreate = Message$1<"chat.v1.GroupCreate"> & {
  * Use `create(GroupCreateSchema)` to create a new message.
  */
 export const GroupCreateSchema: GenMessage<GroupCreate> = /*@__PURE__*/
-  messageDesc(file_chat, 43);
+  messageDesc(file_chat, 44);
 
 /**
  * Client to server, by an admin or owner: renames a group or sets its picture. Answered by
@@ -2646,7 +2688,7 @@ export type GroupUpdate = Message$1<"chat.v1.GroupUpdate"> & {
  * Use `create(GroupUpdateSchema)` to create a new message.
  */
 export const GroupUpdateSchema: GenMessage<GroupUpdate> = /*@__PURE__*/
-  messageDesc(file_chat, 44);
+  messageDesc(file_chat, 45);
 
 /**
  * Client to server, by an admin or owner: adds members by name. Answered by
@@ -2676,7 +2718,7 @@ export type GroupAdd = Message$1<"chat.v1.GroupAdd"> & {
  * Use `create(GroupAddSchema)` to create a new message.
  */
 export const GroupAddSchema: GenMessage<GroupAdd> = /*@__PURE__*/
-  messageDesc(file_chat, 45);
+  messageDesc(file_chat, 46);
 
 /**
  * Client to server, by an admin or owner; only an owner removes an admin or owner.
@@ -2706,7 +2748,7 @@ export type GroupRemove = Message$1<"chat.v1.GroupRemove"> & {
  * Use `create(GroupRemoveSchema)` to create a new message.
  */
 export const GroupRemoveSchema: GenMessage<GroupRemove> = /*@__PURE__*/
-  messageDesc(file_chat, 46);
+  messageDesc(file_chat, 47);
 
 /**
  * Client to server: leaves a group. Answered by GROUP_STATE.
@@ -2730,7 +2772,7 @@ export type GroupLeave = Message$1<"chat.v1.GroupLeave"> & {
  * Use `create(GroupLeaveSchema)` to create a new message.
  */
 export const GroupLeaveSchema: GenMessage<GroupLeave> = /*@__PURE__*/
-  messageDesc(file_chat, 47);
+  messageDesc(file_chat, 48);
 
 /**
  * Client to server, by an owner: changes a member's role. Answered by GROUP_STATE.
@@ -2764,7 +2806,7 @@ export type GroupRole = Message$1<"chat.v1.GroupRole"> & {
  * Use `create(GroupRoleSchema)` to create a new message.
  */
 export const GroupRoleSchema: GenMessage<GroupRole> = /*@__PURE__*/
-  messageDesc(file_chat, 48);
+  messageDesc(file_chat, 49);
 
 /**
  * Client to server, by a member. Answered by GROUP_STATE.
@@ -2783,7 +2825,7 @@ export type GroupGet = Message$1<"chat.v1.GroupGet"> & {
  * Use `create(GroupGetSchema)` to create a new message.
  */
 export const GroupGetSchema: GenMessage<GroupGet> = /*@__PURE__*/
-  messageDesc(file_chat, 49);
+  messageDesc(file_chat, 50);
 
 /**
  * Server to client, answers GROUP_GET and every change.
@@ -2883,7 +2925,7 @@ export type GroupState = Message$1<"chat.v1.GroupState"> & {
  * Use `create(GroupStateSchema)` to create a new message.
  */
 export const GroupStateSchema: GenMessage<GroupState> = /*@__PURE__*/
-  messageDesc(file_chat, 50);
+  messageDesc(file_chat, 51);
 
 /**
  * Client to server, by a member. Answered by MEMBERS_PAGE.
@@ -2916,7 +2958,7 @@ export type MembersGet = Message$1<"chat.v1.MembersGet"> & {
  * Use `create(MembersGetSchema)` to create a new message.
  */
 export const MembersGetSchema: GenMessage<MembersGet> = /*@__PURE__*/
-  messageDesc(file_chat, 51);
+  messageDesc(file_chat, 52);
 
 /**
  * Server to client, answers MEMBERS.
@@ -2954,7 +2996,7 @@ export type MembersPage = Message$1<"chat.v1.MembersPage"> & {
  * Use `create(MembersPageSchema)` to create a new message.
  */
 export const MembersPageSchema: GenMessage<MembersPage> = /*@__PURE__*/
-  messageDesc(file_chat, 52);
+  messageDesc(file_chat, 53);
 
 /**
  * Client to server: replaces the subscriptions of this session. Answered by DONE;
@@ -2974,7 +3016,7 @@ export type PresenceSubscribe = Message$1<"chat.v1.PresenceSubscribe"> & {
  * Use `create(PresenceSubscribeSchema)` to create a new message.
  */
 export const PresenceSubscribeSchema: GenMessage<PresenceSubscribe> = /*@__PURE__*/
-  messageDesc(file_chat, 53);
+  messageDesc(file_chat, 54);
 
 /**
  * Server to client: a subscribed user came online or went offline.
@@ -3005,7 +3047,7 @@ export type Presence = Message$1<"chat.v1.Presence"> & {
  * Use `create(PresenceSchema)` to create a new message.
  */
 export const PresenceSchema: GenMessage<Presence> = /*@__PURE__*/
-  messageDesc(file_chat, 54);
+  messageDesc(file_chat, 55);
 
 /**
  * Both directions: a typing indicator. It may be lost, and is not answered.
@@ -3040,7 +3082,7 @@ export type Typing = Message$1<"chat.v1.Typing"> & {
  * Use `create(TypingSchema)` to create a new message.
  */
 export const TypingSchema: GenMessage<Typing> = /*@__PURE__*/
-  messageDesc(file_chat, 55);
+  messageDesc(file_chat, 56);
 
 /**
  * Server to client: data that the app's backend shows in a conversation. It is never stored,
@@ -3083,7 +3125,7 @@ export type Signal = Message$1<"chat.v1.Signal"> & {
  * Use `create(SignalSchema)` to create a new message.
  */
 export const SignalSchema: GenMessage<Signal> = /*@__PURE__*/
-  messageDesc(file_chat, 56);
+  messageDesc(file_chat, 57);
 
 /**
  * Client to server, by the author: replaces the content of a message. Answered by SENT.
@@ -3130,7 +3172,7 @@ export type Edit = Message$1<"chat.v1.Edit"> & {
  * Use `create(EditSchema)` to create a new message.
  */
 export const EditSchema: GenMessage<Edit> = /*@__PURE__*/
-  messageDesc(file_chat, 57);
+  messageDesc(file_chat, 58);
 
 /**
  * Client to server: deletes a message. Answered by SENT.
@@ -3173,7 +3215,7 @@ export type Delete = Message$1<"chat.v1.Delete"> & {
  * Use `create(DeleteSchema)` to create a new message.
  */
 export const DeleteSchema: GenMessage<Delete> = /*@__PURE__*/
-  messageDesc(file_chat, 58);
+  messageDesc(file_chat, 59);
 
 /**
  * Client to server: adds or removes the user's reaction to a message. Answered by SENT.
@@ -3222,7 +3264,7 @@ export type React = Message$1<"chat.v1.React"> & {
  * Use `create(ReactSchema)` to create a new message.
  */
 export const ReactSchema: GenMessage<React> = /*@__PURE__*/
-  messageDesc(file_chat, 59);
+  messageDesc(file_chat, 60);
 
 /**
  * Part of an event: the event's sender edited, deleted or reacted to an earlier message
@@ -3280,7 +3322,7 @@ export type Operation = Message$1<"chat.v1.Operation"> & {
  * Use `create(OperationSchema)` to create a new message.
  */
 export const OperationSchema: GenMessage<Operation> = /*@__PURE__*/
-  messageDesc(file_chat, 60);
+  messageDesc(file_chat, 61);
 
 /**
  * Part of an operation: the message has a new content.
@@ -3307,7 +3349,7 @@ export type Edited = Message$1<"chat.v1.Edited"> & {
  * Use `create(EditedSchema)` to create a new message.
  */
 export const EditedSchema: GenMessage<Edited> = /*@__PURE__*/
-  messageDesc(file_chat, 61);
+  messageDesc(file_chat, 62);
 
 /**
  * Part of an operation: the message is deleted.
@@ -3328,7 +3370,7 @@ export type Deleted = Message$1<"chat.v1.Deleted"> & {
  * Use `create(DeletedSchema)` to create a new message.
  */
 export const DeletedSchema: GenMessage<Deleted> = /*@__PURE__*/
-  messageDesc(file_chat, 62);
+  messageDesc(file_chat, 63);
 
 /**
  * Part of an operation: the event's sender added or removed a reaction.
@@ -3352,7 +3394,7 @@ export type Reacted = Message$1<"chat.v1.Reacted"> & {
  * Use `create(ReactedSchema)` to create a new message.
  */
 export const ReactedSchema: GenMessage<Reacted> = /*@__PURE__*/
-  messageDesc(file_chat, 63);
+  messageDesc(file_chat, 64);
 
 /**
  * Part of an event: all reactions to a message with one emoji.
@@ -3385,7 +3427,7 @@ export type Reaction = Message$1<"chat.v1.Reaction"> & {
  * Use `create(ReactionSchema)` to create a new message.
  */
 export const ReactionSchema: GenMessage<Reaction> = /*@__PURE__*/
-  messageDesc(file_chat, 64);
+  messageDesc(file_chat, 65);
 
 /**
  * Client to server: blocks or unblocks a user. Answered by DONE.
@@ -3413,7 +3455,7 @@ export type Block = Message$1<"chat.v1.Block"> & {
  * Use `create(BlockSchema)` to create a new message.
  */
 export const BlockSchema: GenMessage<Block> = /*@__PURE__*/
-  messageDesc(file_chat, 65);
+  messageDesc(file_chat, 66);
 
 /**
  * Client to server: the users whom this user has blocked. Answered by BLOCKED_PAGE.
@@ -3441,7 +3483,7 @@ export type BlockedGet = Message$1<"chat.v1.BlockedGet"> & {
  * Use `create(BlockedGetSchema)` to create a new message.
  */
 export const BlockedGetSchema: GenMessage<BlockedGet> = /*@__PURE__*/
-  messageDesc(file_chat, 66);
+  messageDesc(file_chat, 67);
 
 /**
  * Server to client, answers BLOCKED.
@@ -3476,7 +3518,7 @@ export type BlockedPage = Message$1<"chat.v1.BlockedPage"> & {
  * Use `create(BlockedPageSchema)` to create a new message.
  */
 export const BlockedPageSchema: GenMessage<BlockedPage> = /*@__PURE__*/
-  messageDesc(file_chat, 67);
+  messageDesc(file_chat, 68);
 
 /**
  * Client to server: the user's devices. Answered by DEVICES_PAGE.
@@ -3491,7 +3533,7 @@ export type DevicesGet = Message$1<"chat.v1.DevicesGet"> & {
  * Use `create(DevicesGetSchema)` to create a new message.
  */
 export const DevicesGetSchema: GenMessage<DevicesGet> = /*@__PURE__*/
-  messageDesc(file_chat, 68);
+  messageDesc(file_chat, 69);
 
 /**
  * Server to client, answers DEVICES.
@@ -3510,7 +3552,7 @@ export type DevicesPage = Message$1<"chat.v1.DevicesPage"> & {
  * Use `create(DevicesPageSchema)` to create a new message.
  */
 export const DevicesPageSchema: GenMessage<DevicesPage> = /*@__PURE__*/
-  messageDesc(file_chat, 69);
+  messageDesc(file_chat, 70);
 
 /**
  * Part of DEVICES_PAGE.
@@ -3552,7 +3594,7 @@ export type Device = Message$1<"chat.v1.Device"> & {
  * Use `create(DeviceSchema)` to create a new message.
  */
 export const DeviceSchema: GenMessage<Device> = /*@__PURE__*/
-  messageDesc(file_chat, 70);
+  messageDesc(file_chat, 71);
 
 /**
  * Client to server: revokes one of the user's devices, whose session ends with BAD_TOKEN.
@@ -3572,7 +3614,7 @@ export type DeviceRevoke = Message$1<"chat.v1.DeviceRevoke"> & {
  * Use `create(DeviceRevokeSchema)` to create a new message.
  */
 export const DeviceRevokeSchema: GenMessage<DeviceRevoke> = /*@__PURE__*/
-  messageDesc(file_chat, 71);
+  messageDesc(file_chat, 72);
 
 /**
  * Client to server: changes the fields of the user's profile that are present. Answered
@@ -3604,7 +3646,7 @@ export type ProfileSet = Message$1<"chat.v1.ProfileSet"> & {
  * Use `create(ProfileSetSchema)` to create a new message.
  */
 export const ProfileSetSchema: GenMessage<ProfileSet> = /*@__PURE__*/
-  messageDesc(file_chat, 72);
+  messageDesc(file_chat, 73);
 
 /**
  * Client to server: the profiles of users, by id or by name. Answered by PROFILES_PAGE,
@@ -3629,7 +3671,7 @@ export type ProfilesGet = Message$1<"chat.v1.ProfilesGet"> & {
  * Use `create(ProfilesGetSchema)` to create a new message.
  */
 export const ProfilesGetSchema: GenMessage<ProfilesGet> = /*@__PURE__*/
-  messageDesc(file_chat, 73);
+  messageDesc(file_chat, 74);
 
 /**
  * Server to client, answers PROFILES and PROFILE_SET.
@@ -3648,7 +3690,7 @@ export type ProfilesPage = Message$1<"chat.v1.ProfilesPage"> & {
  * Use `create(ProfilesPageSchema)` to create a new message.
  */
 export const ProfilesPageSchema: GenMessage<ProfilesPage> = /*@__PURE__*/
-  messageDesc(file_chat, 74);
+  messageDesc(file_chat, 75);
 
 /**
  * Part of PROFILES_PAGE.
@@ -3698,7 +3740,7 @@ export type Profile = Message$1<"chat.v1.Profile"> & {
  * Use `create(ProfileSchema)` to create a new message.
  */
 export const ProfileSchema: GenMessage<Profile> = /*@__PURE__*/
-  messageDesc(file_chat, 75);
+  messageDesc(file_chat, 76);
 
 /**
  * Client to server: stores a private value. Answered by DONE. Every session of the user
@@ -3735,7 +3777,7 @@ export type AccountDataSet = Message$1<"chat.v1.AccountDataSet"> & {
  * Use `create(AccountDataSetSchema)` to create a new message.
  */
 export const AccountDataSetSchema: GenMessage<AccountDataSet> = /*@__PURE__*/
-  messageDesc(file_chat, 76);
+  messageDesc(file_chat, 77);
 
 /**
  * Client to server: the account data that changed after a version. Answered by
@@ -3764,7 +3806,7 @@ export type AccountDataGet = Message$1<"chat.v1.AccountDataGet"> & {
  * Use `create(AccountDataGetSchema)` to create a new message.
  */
 export const AccountDataGetSchema: GenMessage<AccountDataGet> = /*@__PURE__*/
-  messageDesc(file_chat, 77);
+  messageDesc(file_chat, 78);
 
 /**
  * Server to client, answers ACCOUNT_DATA or reports a change.
@@ -3797,7 +3839,7 @@ export type AccountDataPage = Message$1<"chat.v1.AccountDataPage"> & {
  * Use `create(AccountDataPageSchema)` to create a new message.
  */
 export const AccountDataPageSchema: GenMessage<AccountDataPage> = /*@__PURE__*/
-  messageDesc(file_chat, 78);
+  messageDesc(file_chat, 79);
 
 /**
  * Part of ACCOUNT_DATA_PAGE.
@@ -3837,7 +3879,7 @@ export type AccountDatum = Message$1<"chat.v1.AccountDatum"> & {
  * Use `create(AccountDatumSchema)` to create a new message.
  */
 export const AccountDatumSchema: GenMessage<AccountDatum> = /*@__PURE__*/
-  messageDesc(file_chat, 79);
+  messageDesc(file_chat, 80);
 
 /**
  * Client to server: replaces the push subscription of this device. Answered by DONE.
@@ -3868,7 +3910,7 @@ export type PushSubscribe = Message$1<"chat.v1.PushSubscribe"> & {
  * Use `create(PushSubscribeSchema)` to create a new message.
  */
 export const PushSubscribeSchema: GenMessage<PushSubscribe> = /*@__PURE__*/
-  messageDesc(file_chat, 80);
+  messageDesc(file_chat, 81);
 
 /**
  * Part of PUSH_SUBSCRIBE: a browser's subscription (RFC 8030 and RFC 8291).
@@ -3903,7 +3945,7 @@ export type WebPush = Message$1<"chat.v1.WebPush"> & {
  * Use `create(WebPushSchema)` to create a new message.
  */
 export const WebPushSchema: GenMessage<WebPush> = /*@__PURE__*/
-  messageDesc(file_chat, 81);
+  messageDesc(file_chat, 82);
 
 /**
  * Part of PUSH_SUBSCRIBE: a device token. The server notifies it through its provider, or
@@ -3931,7 +3973,7 @@ export type NativePush = Message$1<"chat.v1.NativePush"> & {
  * Use `create(NativePushSchema)` to create a new message.
  */
 export const NativePushSchema: GenMessage<NativePush> = /*@__PURE__*/
-  messageDesc(file_chat, 82);
+  messageDesc(file_chat, 83);
 
 /**
  * Client to server: removes the push subscription of this device. Answered by DONE.
@@ -3946,7 +3988,7 @@ export type PushUnsubscribe = Message$1<"chat.v1.PushUnsubscribe"> & {
  * Use `create(PushUnsubscribeSchema)` to create a new message.
  */
 export const PushUnsubscribeSchema: GenMessage<PushUnsubscribe> = /*@__PURE__*/
-  messageDesc(file_chat, 83);
+  messageDesc(file_chat, 84);
 
 /**
  * Client to server: stores MLS key packages of this device. Answered by
@@ -3990,7 +4032,7 @@ export type KeyPackagesPut = Message$1<"chat.v1.KeyPackagesPut"> & {
  * Use `create(KeyPackagesPutSchema)` to create a new message.
  */
 export const KeyPackagesPutSchema: GenMessage<KeyPackagesPut> = /*@__PURE__*/
-  messageDesc(file_chat, 84);
+  messageDesc(file_chat, 85);
 
 /**
  * Server to client, answers KEY_PACKAGES_PUT.
@@ -4018,7 +4060,7 @@ export type KeyPackagesStored = Message$1<"chat.v1.KeyPackagesStored"> & {
  * Use `create(KeyPackagesStoredSchema)` to create a new message.
  */
 export const KeyPackagesStoredSchema: GenMessage<KeyPackagesStored> = /*@__PURE__*/
-  messageDesc(file_chat, 85);
+  messageDesc(file_chat, 86);
 
 /**
  * Client to server: takes one key package from each device of a user. Answered by
@@ -4054,7 +4096,7 @@ export type KeyPackagesClaim = Message$1<"chat.v1.KeyPackagesClaim"> & {
  * Use `create(KeyPackagesClaimSchema)` to create a new message.
  */
 export const KeyPackagesClaimSchema: GenMessage<KeyPackagesClaim> = /*@__PURE__*/
-  messageDesc(file_chat, 86);
+  messageDesc(file_chat, 87);
 
 /**
  * Server to client, answers KEY_PACKAGES_CLAIM. It omits devices without a package.
@@ -4078,7 +4120,7 @@ export type KeyPackagesClaimed = Message$1<"chat.v1.KeyPackagesClaimed"> & {
  * Use `create(KeyPackagesClaimedSchema)` to create a new message.
  */
 export const KeyPackagesClaimedSchema: GenMessage<KeyPackagesClaimed> = /*@__PURE__*/
-  messageDesc(file_chat, 87);
+  messageDesc(file_chat, 88);
 
 /**
  * Part of KEY_PACKAGES_CLAIMED.
@@ -4111,7 +4153,7 @@ export type KeyPackage = Message$1<"chat.v1.KeyPackage"> & {
  * Use `create(KeyPackageSchema)` to create a new message.
  */
 export const KeyPackageSchema: GenMessage<KeyPackage> = /*@__PURE__*/
-  messageDesc(file_chat, 88);
+  messageDesc(file_chat, 89);
 
 /**
  * Part of the frames for encryption: one device of one user.
@@ -4135,7 +4177,7 @@ export type MlsDevice = Message$1<"chat.v1.MlsDevice"> & {
  * Use `create(MlsDeviceSchema)` to create a new message.
  */
 export const MlsDeviceSchema: GenMessage<MlsDevice> = /*@__PURE__*/
-  messageDesc(file_chat, 89);
+  messageDesc(file_chat, 90);
 
 /**
  * Client to server: creates an encrypted group, or starts its next epoch. Answered by
@@ -4245,7 +4287,7 @@ export type MlsCommit = Message$1<"chat.v1.MlsCommit"> & {
  * Use `create(MlsCommitSchema)` to create a new message.
  */
 export const MlsCommitSchema: GenMessage<MlsCommit> = /*@__PURE__*/
-  messageDesc(file_chat, 90);
+  messageDesc(file_chat, 91);
 
 /**
  * Client to server, by a member: asks the other devices to add this device to the MLS
@@ -4280,7 +4322,7 @@ export type MlsJoin = Message$1<"chat.v1.MlsJoin"> & {
  * Use `create(MlsJoinSchema)` to create a new message.
  */
 export const MlsJoinSchema: GenMessage<MlsJoin> = /*@__PURE__*/
-  messageDesc(file_chat, 91);
+  messageDesc(file_chat, 92);
 
 /**
  * Part of a group change: an accepted MLS_COMMIT or MLS_JOIN.
@@ -4339,7 +4381,7 @@ export type MlsChange = Message$1<"chat.v1.MlsChange"> & {
  * Use `create(MlsChangeSchema)` to create a new message.
  */
 export const MlsChangeSchema: GenMessage<MlsChange> = /*@__PURE__*/
-  messageDesc(file_chat, 92);
+  messageDesc(file_chat, 93);
 
 /**
  * Client to server, by a member: the devices of an encrypted group. Answered by
@@ -4359,7 +4401,7 @@ export type MlsDevicesGet = Message$1<"chat.v1.MlsDevicesGet"> & {
  * Use `create(MlsDevicesGetSchema)` to create a new message.
  */
 export const MlsDevicesGetSchema: GenMessage<MlsDevicesGet> = /*@__PURE__*/
-  messageDesc(file_chat, 93);
+  messageDesc(file_chat, 94);
 
 /**
  * Server to client, answers MLS_DEVICES.
@@ -4413,7 +4455,7 @@ export type MlsDevicesPage = Message$1<"chat.v1.MlsDevicesPage"> & {
  * Use `create(MlsDevicesPageSchema)` to create a new message.
  */
 export const MlsDevicesPageSchema: GenMessage<MlsDevicesPage> = /*@__PURE__*/
-  messageDesc(file_chat, 94);
+  messageDesc(file_chat, 95);
 
 /**
  * Part of an encrypted content, after decryption. The server never sees it.
@@ -4453,7 +4495,7 @@ export type MlsPlaintext = Message$1<"chat.v1.MlsPlaintext"> & {
  * Use `create(MlsPlaintextSchema)` to create a new message.
  */
 export const MlsPlaintextSchema: GenMessage<MlsPlaintext> = /*@__PURE__*/
-  messageDesc(file_chat, 95);
+  messageDesc(file_chat, 96);
 
 /**
  * Part of a plaintext: the secrets of a file that is encrypted with AES-128-GCM.
@@ -4488,7 +4530,7 @@ export type AttachmentKey = Message$1<"chat.v1.AttachmentKey"> & {
  * Use `create(AttachmentKeySchema)` to create a new message.
  */
 export const AttachmentKeySchema: GenMessage<AttachmentKey> = /*@__PURE__*/
-  messageDesc(file_chat, 96);
+  messageDesc(file_chat, 97);
 
 /**
  * Client to server: starts listening to a conversation. Answered by FLOOR, and FLOOR and
@@ -4517,7 +4559,7 @@ export type VoiceListen = Message$1<"chat.v1.VoiceListen"> & {
  * Use `create(VoiceListenSchema)` to create a new message.
  */
 export const VoiceListenSchema: GenMessage<VoiceListen> = /*@__PURE__*/
-  messageDesc(file_chat, 97);
+  messageDesc(file_chat, 98);
 
 /**
  * Client to server: asks for the right to speak. Answered by FLOOR, which has `mine` if
@@ -4553,7 +4595,7 @@ export type FloorRequest = Message$1<"chat.v1.FloorRequest"> & {
  * Use `create(FloorRequestSchema)` to create a new message.
  */
 export const FloorRequestSchema: GenMessage<FloorRequest> = /*@__PURE__*/
-  messageDesc(file_chat, 98);
+  messageDesc(file_chat, 99);
 
 /**
  * Client to server: gives up a grant. Answered by DONE, also if the grant has ended.
@@ -4582,7 +4624,7 @@ export type FloorRelease = Message$1<"chat.v1.FloorRelease"> & {
  * Use `create(FloorReleaseSchema)` to create a new message.
  */
 export const FloorReleaseSchema: GenMessage<FloorRelease> = /*@__PURE__*/
-  messageDesc(file_chat, 99);
+  messageDesc(file_chat, 100);
 
 /**
  * Server to client: who holds the floor of a conversation. It answers VOICE_LISTEN and
@@ -4677,7 +4719,7 @@ export type Floor = Message$1<"chat.v1.Floor"> & {
  * Use `create(FloorSchema)` to create a new message.
  */
 export const FloorSchema: GenMessage<Floor> = /*@__PURE__*/
-  messageDesc(file_chat, 100);
+  messageDesc(file_chat, 101);
 
 /**
  * @generated from enum chat.v1.Floor.End
@@ -4728,7 +4770,7 @@ export enum Floor_End {
  * Describes the enum chat.v1.Floor.End.
  */
 export const Floor_EndSchema: GenEnum<Floor_End> = /*@__PURE__*/
-  enumDesc(file_chat, 100, 0);
+  enumDesc(file_chat, 101, 0);
 
 /**
  * Both directions: 20 ms of Opus audio. It may be lost or reordered, and may overtake the
@@ -4774,7 +4816,7 @@ export type Voice = Message$1<"chat.v1.Voice"> & {
  * Use `create(VoiceSchema)` to create a new message.
  */
 export const VoiceSchema: GenMessage<Voice> = /*@__PURE__*/
-  messageDesc(file_chat, 101);
+  messageDesc(file_chat, 102);
 
 /**
  * Client to server: starts an upload, or asks which parts it still lacks. Answered by
@@ -4818,8 +4860,8 @@ export type MediaCreate = Message$1<"chat.v1.MediaCreate"> & {
   resumable: boolean;
 
   /**
-   * The group or peer of the encrypted message that will have the file. The server cannot see
-   * that message, and then still deletes the file with the group or when the message expires.
+   * The group or peer of the encrypted message that will have the file. Until a message
+   * declares the file, it ends with that group, or when the messages of its time expire.
    *
    * @generated from field: fixed64 conversation = 6;
    */
@@ -4831,7 +4873,7 @@ export type MediaCreate = Message$1<"chat.v1.MediaCreate"> & {
  * Use `create(MediaCreateSchema)` to create a new message.
  */
 export const MediaCreateSchema: GenMessage<MediaCreate> = /*@__PURE__*/
-  messageDesc(file_chat, 102);
+  messageDesc(file_chat, 103);
 
 /**
  * Server to client, answers MEDIA_CREATE and MEDIA_FINISH.
@@ -4864,7 +4906,7 @@ export type MediaUpload = Message$1<"chat.v1.MediaUpload"> & {
  * Use `create(MediaUploadSchema)` to create a new message.
  */
 export const MediaUploadSchema: GenMessage<MediaUpload> = /*@__PURE__*/
-  messageDesc(file_chat, 103);
+  messageDesc(file_chat, 104);
 
 /**
  * Part of MEDIA_UPLOAD: a range of the file, which the client sends with an HTTP PUT.
@@ -4895,7 +4937,7 @@ export type MediaPart = Message$1<"chat.v1.MediaPart"> & {
  * Use `create(MediaPartSchema)` to create a new message.
  */
 export const MediaPartSchema: GenMessage<MediaPart> = /*@__PURE__*/
-  messageDesc(file_chat, 104);
+  messageDesc(file_chat, 105);
 
 /**
  * Part of MEDIA_UPLOAD and MEDIA_PAGE: a file of the user.
@@ -4952,7 +4994,7 @@ export type MediaFile = Message$1<"chat.v1.MediaFile"> & {
  * Use `create(MediaFileSchema)` to create a new message.
  */
 export const MediaFileSchema: GenMessage<MediaFile> = /*@__PURE__*/
-  messageDesc(file_chat, 105);
+  messageDesc(file_chat, 106);
 
 /**
  * Client to server: all parts are uploaded. Answered by MEDIA_UPLOAD.
@@ -4971,7 +5013,7 @@ export type MediaFinish = Message$1<"chat.v1.MediaFinish"> & {
  * Use `create(MediaFinishSchema)` to create a new message.
  */
 export const MediaFinishSchema: GenMessage<MediaFinish> = /*@__PURE__*/
-  messageDesc(file_chat, 106);
+  messageDesc(file_chat, 107);
 
 /**
  * Client to server: deletes a file or an unfinished upload of the user. Answered by DONE,
@@ -4991,7 +5033,7 @@ export type MediaDelete = Message$1<"chat.v1.MediaDelete"> & {
  * Use `create(MediaDeleteSchema)` to create a new message.
  */
 export const MediaDeleteSchema: GenMessage<MediaDelete> = /*@__PURE__*/
-  messageDesc(file_chat, 107);
+  messageDesc(file_chat, 108);
 
 /**
  * Client to server: lists the user's files by id. Answered by MEDIA_PAGE.
@@ -5012,7 +5054,7 @@ export type MediaList = Message$1<"chat.v1.MediaList"> & {
  * Use `create(MediaListSchema)` to create a new message.
  */
 export const MediaListSchema: GenMessage<MediaList> = /*@__PURE__*/
-  messageDesc(file_chat, 108);
+  messageDesc(file_chat, 109);
 
 /**
  * Server to client, answers MEDIA_LIST. It takes no bulk credit.
@@ -5059,7 +5101,7 @@ export type MediaPage = Message$1<"chat.v1.MediaPage"> & {
  * Use `create(MediaPageSchema)` to create a new message.
  */
 export const MediaPageSchema: GenMessage<MediaPage> = /*@__PURE__*/
-  messageDesc(file_chat, 109);
+  messageDesc(file_chat, 110);
 
 /**
  * Server to client: a channel has new entries, which the client reads with `after_seq`
@@ -5101,7 +5143,7 @@ export type GroupHead = Message$1<"chat.v1.GroupHead"> & {
  * Use `create(GroupHeadSchema)` to create a new message.
  */
 export const GroupHeadSchema: GenMessage<GroupHead> = /*@__PURE__*/
-  messageDesc(file_chat, 110);
+  messageDesc(file_chat, 111);
 
 /**
  * Client to server: what the users of this app may do. Answered by APP_PERMISSIONS.
@@ -5116,7 +5158,7 @@ export type PermissionsGet = Message$1<"chat.v1.PermissionsGet"> & {
  * Use `create(PermissionsGetSchema)` to create a new message.
  */
 export const PermissionsGetSchema: GenMessage<PermissionsGet> = /*@__PURE__*/
-  messageDesc(file_chat, 111);
+  messageDesc(file_chat, 112);
 
 /**
  * Server to client, answers PERMISSIONS. Only the app's backend changes these.
@@ -5173,7 +5215,7 @@ export type AppPermissions = Message$1<"chat.v1.AppPermissions"> & {
  * Use `create(AppPermissionsSchema)` to create a new message.
  */
 export const AppPermissionsSchema: GenMessage<AppPermissions> = /*@__PURE__*/
-  messageDesc(file_chat, 112);
+  messageDesc(file_chat, 113);
 
 /**
  * Part of the frames for groups: who may do what. A request changes the fields that it has.
@@ -5258,7 +5300,7 @@ export type GroupPermissions = Message$1<"chat.v1.GroupPermissions"> & {
  * Use `create(GroupPermissionsSchema)` to create a new message.
  */
 export const GroupPermissionsSchema: GenMessage<GroupPermissions> = /*@__PURE__*/
-  messageDesc(file_chat, 113);
+  messageDesc(file_chat, 114);
 
 /**
  * Client to server, by an owner: changes a group's permissions. Answered by GROUP_STATE.
@@ -5289,7 +5331,7 @@ export type GroupConfigure = Message$1<"chat.v1.GroupConfigure"> & {
  * Use `create(GroupConfigureSchema)` to create a new message.
  */
 export const GroupConfigureSchema: GenMessage<GroupConfigure> = /*@__PURE__*/
-  messageDesc(file_chat, 114);
+  messageDesc(file_chat, 115);
 
 /**
  * Client to server: joins an open group. Answered by GROUP_STATE. Members see an addition
@@ -5323,7 +5365,7 @@ export type GroupJoin = Message$1<"chat.v1.GroupJoin"> & {
  * Use `create(GroupJoinSchema)` to create a new message.
  */
 export const GroupJoinSchema: GenMessage<GroupJoin> = /*@__PURE__*/
-  messageDesc(file_chat, 115);
+  messageDesc(file_chat, 116);
 
 /**
  * Client to server: reports another user's message to the app's backend. Answered by DONE.
@@ -5363,7 +5405,7 @@ export type Report = Message$1<"chat.v1.Report"> & {
  * Use `create(ReportSchema)` to create a new message.
  */
 export const ReportSchema: GenMessage<Report> = /*@__PURE__*/
-  messageDesc(file_chat, 116);
+  messageDesc(file_chat, 117);
 
 /**
  * Client to server, by an admin or owner: bans or mutes a user in a group, or lifts that.
@@ -5425,7 +5467,7 @@ export type GroupSanction = Message$1<"chat.v1.GroupSanction"> & {
  * Use `create(GroupSanctionSchema)` to create a new message.
  */
 export const GroupSanctionSchema: GenMessage<GroupSanction> = /*@__PURE__*/
-  messageDesc(file_chat, 117);
+  messageDesc(file_chat, 118);
 
 /**
  * Client to server, by an admin or owner: the bans and mutes of a group. Answered by
@@ -5459,7 +5501,7 @@ export type SanctionsGet = Message$1<"chat.v1.SanctionsGet"> & {
  * Use `create(SanctionsGetSchema)` to create a new message.
  */
 export const SanctionsGetSchema: GenMessage<SanctionsGet> = /*@__PURE__*/
-  messageDesc(file_chat, 118);
+  messageDesc(file_chat, 119);
 
 /**
  * Server to client, answers SANCTIONS. It omits those that have ended, so it may be short.
@@ -5492,7 +5534,7 @@ export type SanctionsPage = Message$1<"chat.v1.SanctionsPage"> & {
  * Use `create(SanctionsPageSchema)` to create a new message.
  */
 export const SanctionsPageSchema: GenMessage<SanctionsPage> = /*@__PURE__*/
-  messageDesc(file_chat, 119);
+  messageDesc(file_chat, 120);
 
 /**
  * Part of SANCTIONS_PAGE: a ban or a mute.
@@ -5544,7 +5586,7 @@ export type Sanction = Message$1<"chat.v1.Sanction"> & {
  * Use `create(SanctionSchema)` to create a new message.
  */
 export const SanctionSchema: GenMessage<Sanction> = /*@__PURE__*/
-  messageDesc(file_chat, 120);
+  messageDesc(file_chat, 121);
 
 /**
  * Client to server: finds messages that HISTORY would show. Answered by SEARCH_PAGE.
@@ -5600,7 +5642,7 @@ export type Search = Message$1<"chat.v1.Search"> & {
  * Use `create(SearchSchema)` to create a new message.
  */
 export const SearchSchema: GenMessage<Search> = /*@__PURE__*/
-  messageDesc(file_chat, 121);
+  messageDesc(file_chat, 122);
 
 /**
  * Server to client, answers SEARCH. It covers a part of the logs, so it can be empty and still
@@ -5664,7 +5706,7 @@ export type SearchPage = Message$1<"chat.v1.SearchPage"> & {
  * Use `create(SearchPageSchema)` to create a new message.
  */
 export const SearchPageSchema: GenMessage<SearchPage> = /*@__PURE__*/
-  messageDesc(file_chat, 122);
+  messageDesc(file_chat, 123);
 
 /**
  * Client to server: the threads of a conversation, the one with the newest root first.
@@ -5707,7 +5749,7 @@ export type ThreadsGet = Message$1<"chat.v1.ThreadsGet"> & {
  * Use `create(ThreadsGetSchema)` to create a new message.
  */
 export const ThreadsGetSchema: GenMessage<ThreadsGet> = /*@__PURE__*/
-  messageDesc(file_chat, 123);
+  messageDesc(file_chat, 124);
 
 /**
  * Server to client, answers THREADS. It may be short.
@@ -5745,7 +5787,7 @@ export type ThreadsPage = Message$1<"chat.v1.ThreadsPage"> & {
  * Use `create(ThreadsPageSchema)` to create a new message.
  */
 export const ThreadsPageSchema: GenMessage<ThreadsPage> = /*@__PURE__*/
-  messageDesc(file_chat, 124);
+  messageDesc(file_chat, 125);
 
 /**
  * Part of THREADS_PAGE and THREAD_PAGE: a thread as one user sees it.
@@ -5802,7 +5844,7 @@ export type Thread = Message$1<"chat.v1.Thread"> & {
  * Use `create(ThreadSchema)` to create a new message.
  */
 export const ThreadSchema: GenMessage<Thread> = /*@__PURE__*/
-  messageDesc(file_chat, 125);
+  messageDesc(file_chat, 126);
 
 /**
  * Client to server: a page of a thread's replies, in the order of msg_id. Answered by
@@ -5859,7 +5901,7 @@ export type ThreadGet = Message$1<"chat.v1.ThreadGet"> & {
  * Use `create(ThreadGetSchema)` to create a new message.
  */
 export const ThreadGetSchema: GenMessage<ThreadGet> = /*@__PURE__*/
-  messageDesc(file_chat, 126);
+  messageDesc(file_chat, 127);
 
 /**
  * Server to client, answers THREAD.
@@ -5913,7 +5955,7 @@ export type ThreadPage = Message$1<"chat.v1.ThreadPage"> & {
  * Use `create(ThreadPageSchema)` to create a new message.
  */
 export const ThreadPageSchema: GenMessage<ThreadPage> = /*@__PURE__*/
-  messageDesc(file_chat, 127);
+  messageDesc(file_chat, 128);
 
 /**
  * Client to server: the user has read a thread up to here. Answered by DONE.
@@ -5948,7 +5990,7 @@ export type ThreadMark = Message$1<"chat.v1.ThreadMark"> & {
  * Use `create(ThreadMarkSchema)` to create a new message.
  */
 export const ThreadMarkSchema: GenMessage<ThreadMark> = /*@__PURE__*/
-  messageDesc(file_chat, 128);
+  messageDesc(file_chat, 129);
 
 /**
  * Client to server: pins a message for everyone, or unpins it. Answered by SENT.
@@ -5988,7 +6030,7 @@ export type Pin = Message$1<"chat.v1.Pin"> & {
  * Use `create(PinSchema)` to create a new message.
  */
 export const PinSchema: GenMessage<Pin> = /*@__PURE__*/
-  messageDesc(file_chat, 129);
+  messageDesc(file_chat, 130);
 
 /**
  * Part of an operation: a message was pinned or unpinned.
@@ -6007,7 +6049,7 @@ export type Pinned = Message$1<"chat.v1.Pinned"> & {
  * Use `create(PinnedSchema)` to create a new message.
  */
 export const PinnedSchema: GenMessage<Pinned> = /*@__PURE__*/
-  messageDesc(file_chat, 130);
+  messageDesc(file_chat, 131);
 
 /**
  * Client to server: the pinned messages of a conversation, the newest message first. Answered by
@@ -6036,7 +6078,7 @@ export type PinsGet = Message$1<"chat.v1.PinsGet"> & {
  * Use `create(PinsGetSchema)` to create a new message.
  */
 export const PinsGetSchema: GenMessage<PinsGet> = /*@__PURE__*/
-  messageDesc(file_chat, 131);
+  messageDesc(file_chat, 132);
 
 /**
  * Server to client, answers PINS.
@@ -6074,7 +6116,7 @@ export type PinsPage = Message$1<"chat.v1.PinsPage"> & {
  * Use `create(PinsPageSchema)` to create a new message.
  */
 export const PinsPageSchema: GenMessage<PinsPage> = /*@__PURE__*/
-  messageDesc(file_chat, 132);
+  messageDesc(file_chat, 133);
 
 /**
  * Part of PINS_PAGE.
@@ -6114,7 +6156,7 @@ export type PinnedMessage = Message$1<"chat.v1.PinnedMessage"> & {
  * Use `create(PinnedMessageSchema)` to create a new message.
  */
 export const PinnedMessageSchema: GenMessage<PinnedMessage> = /*@__PURE__*/
-  messageDesc(file_chat, 133);
+  messageDesc(file_chat, 134);
 
 /**
  * Client to server: the user's total of unread messages. Answered by UNREAD_TOTAL.
@@ -6129,7 +6171,7 @@ export type UnreadGet = Message$1<"chat.v1.UnreadGet"> & {
  * Use `create(UnreadGetSchema)` to create a new message.
  */
 export const UnreadGetSchema: GenMessage<UnreadGet> = /*@__PURE__*/
-  messageDesc(file_chat, 134);
+  messageDesc(file_chat, 135);
 
 /**
  * Server to client, answers UNREAD. Muted and archived conversations do not count.
@@ -6157,7 +6199,7 @@ export type UnreadTotal = Message$1<"chat.v1.UnreadTotal"> & {
  * Use `create(UnreadTotalSchema)` to create a new message.
  */
 export const UnreadTotalSchema: GenMessage<UnreadTotal> = /*@__PURE__*/
-  messageDesc(file_chat, 135);
+  messageDesc(file_chat, 136);
 
 /**
  * Client to server: the threads of all conversations in which the user has unread replies.
@@ -6186,7 +6228,7 @@ export type UnreadThreadsGet = Message$1<"chat.v1.UnreadThreadsGet"> & {
  * Use `create(UnreadThreadsGetSchema)` to create a new message.
  */
 export const UnreadThreadsGetSchema: GenMessage<UnreadThreadsGet> = /*@__PURE__*/
-  messageDesc(file_chat, 136);
+  messageDesc(file_chat, 137);
 
 /**
  * Server to client, answers UNREAD_THREADS. A page can be short or empty before the last one.
@@ -6219,7 +6261,7 @@ export type UnreadThreadsPage = Message$1<"chat.v1.UnreadThreadsPage"> & {
  * Use `create(UnreadThreadsPageSchema)` to create a new message.
  */
 export const UnreadThreadsPageSchema: GenMessage<UnreadThreadsPage> = /*@__PURE__*/
-  messageDesc(file_chat, 137);
+  messageDesc(file_chat, 138);
 
 /**
  * Part of UNREAD_THREADS_PAGE.
@@ -6247,7 +6289,7 @@ export type UnreadThread = Message$1<"chat.v1.UnreadThread"> & {
  * Use `create(UnreadThreadSchema)` to create a new message.
  */
 export const UnreadThreadSchema: GenMessage<UnreadThread> = /*@__PURE__*/
-  messageDesc(file_chat, 138);
+  messageDesc(file_chat, 139);
 
 /**
  * Client to server: who has reacted to a message. Answered by REACTIONS_PAGE.
@@ -6294,7 +6336,7 @@ export type ReactionsGet = Message$1<"chat.v1.ReactionsGet"> & {
  * Use `create(ReactionsGetSchema)` to create a new message.
  */
 export const ReactionsGetSchema: GenMessage<ReactionsGet> = /*@__PURE__*/
-  messageDesc(file_chat, 139);
+  messageDesc(file_chat, 140);
 
 /**
  * Server to client, answers REACTIONS. A page can be short or empty before the last one.
@@ -6329,7 +6371,7 @@ export type ReactionsPage = Message$1<"chat.v1.ReactionsPage"> & {
  * Use `create(ReactionsPageSchema)` to create a new message.
  */
 export const ReactionsPageSchema: GenMessage<ReactionsPage> = /*@__PURE__*/
-  messageDesc(file_chat, 140);
+  messageDesc(file_chat, 141);
 
 /**
  * Part of REACTIONS_PAGE.
@@ -6353,7 +6395,7 @@ export type Reactor = Message$1<"chat.v1.Reactor"> & {
  * Use `create(ReactorSchema)` to create a new message.
  */
 export const ReactorSchema: GenMessage<Reactor> = /*@__PURE__*/
-  messageDesc(file_chat, 141);
+  messageDesc(file_chat, 142);
 
 /**
  * @generated from enum chat.v1.Lane

@@ -55,8 +55,6 @@ export interface Queued {
   /** Its place in the queue: microseconds since 1970, raised where needed to be ascending. */
   readonly order: number;
   readonly body: Extract<Body, { case: "send" | "edit" | "delete" | "react" }>;
-  /** The addresses of the files to delete after an edit or a deletion. It is unset if the files are kept. */
-  files?: "unknown" | readonly string[];
   /** Set from when a message is queued offline until just before it is first sent, so that a later run can change it. */
   isUntried?: boolean;
   /** Set until the members whom the text names have been added to its mentions. */
@@ -127,8 +125,8 @@ export function readQueued(records: readonly [id: string, text: string][]): Queu
   return items.sort((one, other) => one.order - other.order);
 }
 
-export function writeQueued({ order, body, files, isUntried, findsMentions, accepted, error }: Queued): string {
-  return JSON.stringify({ order, frame: base64Encode(encode(body)), files, isUntried, findsMentions, accepted, error });
+export function writeQueued({ order, body, isUntried, findsMentions, accepted, error }: Queued): string {
+  return JSON.stringify({ order, frame: base64Encode(encode(body)), isUntried, findsMentions, accepted, error });
 }
 
 /** A name may be longer than a file's name can be, so the key has its 64-bit FNV-1a hash. */

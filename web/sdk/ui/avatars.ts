@@ -7,14 +7,9 @@ import { Problem } from "./problems.js";
 const SIDE_PIXELS = 256;
 const FILE_NAME = "profile-picture";
 
-/** Sets or removes the picture. The file of the earlier one is deleted if this page has made it. */
-export async function setAvatar(
-  client: ChatClient,
-  owner: bigint,
-  file: File | undefined,
-  earlierUrl = "",
-): Promise<void> {
-  const { upload, listFiles } = await import("../media.js");
+/** Sets or removes the picture. */
+export async function setAvatar(client: ChatClient, owner: bigint, file: File | undefined): Promise<void> {
+  const { upload } = await import("../media.js");
   const media = file && (await upload(client, await square(file), { name: FILE_NAME }));
   const avatarUrl = media?.url ?? "";
   await (isGroup(owner) ? client.setGroupAvatar(owner, avatarUrl) : client.setProfile({ avatarUrl })).catch(
@@ -23,9 +18,6 @@ export async function setAvatar(
       throw error;
     },
   );
-  const files = earlierUrl ? await listFiles(client).catch(() => []) : [];
-  const earlier = files.find(({ name, url }) => name === FILE_NAME && url.slice(-64) === earlierUrl.slice(-64));
-  if (earlier) await discardUpload(client, { type: "media", url: earlier.url });
 }
 
 /** The middle of a picture. Drawing it also drops its metadata. */

@@ -23,6 +23,8 @@ pub const CUSTOM_TYPE_BYTES: usize = 128;
 pub const MEDIA_URL_BYTES: usize = 2048;
 /// Files in one message.
 pub const MESSAGE_FILES: usize = 10;
+/// The most uploaded files that one message names, with thumbnails, links and `fields`.
+pub const NAMED_FILES: usize = 100;
 /// Bytes of the app's own fields of a message, as JSON.
 pub const MESSAGE_FIELDS_BYTES: usize = 16 * 1024;
 /// Nesting of those fields.

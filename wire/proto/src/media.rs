@@ -1,6 +1,8 @@
 //! The stable address of a stored file, which the server builds and clients recognise.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, str::FromStr, sync::LazyLock};
+
+use memchr::memmem::Finder;
 
 /// The start of every media path on the client port.
 pub const PATH: &str = "/v1/media/";
@@ -8,7 +10,7 @@ pub const PATH: &str = "/v1/media/";
 pub const NAME_BYTES: usize = 255;
 
 /// The last segment of a stable URL: 64 hexadecimal digits. Whoever has it can download the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
     /// The user who uploaded the file.
     pub user: u64,
@@ -28,6 +30,39 @@ impl Address {
             .parse()
             .ok()
             .filter(|_| !prefix.contains(['?', '#']))
+    }
+
+    /// The addresses of the URLs anywhere in a text or an encoded message, also with the escapes of JSON or of a query.
+    pub fn all_in(bytes: &[u8]) -> impl Iterator<Item = Self> {
+        static FOLDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new("media"));
+        FOLDER.find_iter(bytes).filter_map(|at| {
+            let rest = &bytes[at + FOLDER.needle().len()..];
+            let slashes = ["/", "\\/", "%2F", "%2f"];
+            let address = slashes
+                .iter()
+                .find_map(|it| rest.strip_prefix(it.as_bytes()))?;
+            str::from_utf8(address.get(..64)?).ok()?.parse().ok()
+        })
+    }
+
+    /// The 32 bytes that the hexadecimal digits stand for.
+    #[must_use]
+    pub fn to_bytes(&self) -> [u8; 32] {
+        let owner = u128::from(self.user) << 64 | u128::from(self.id);
+        let mut bytes = [0; 32];
+        bytes.copy_from_slice([owner, self.secret].map(u128::to_be_bytes).as_flattened());
+        bytes
+    }
+
+    /// The inverse of [`Self::to_bytes`].
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8; 32]) -> Self {
+        let word = |at: usize| u64::from_be_bytes(bytes.as_chunks().0[at]);
+        Self {
+            user: word(0),
+            id: word(1),
+            secret: u128::from(word(2)) << 64 | u128::from(word(3)),
+        }
     }
 }
 
@@ -61,6 +96,16 @@ impl FromStr for Address {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_are_found_in_links_in_json_and_in_queries() {
+        let [a, b, c] = [1, 2, 3].map(|id| Address::from_bytes(&[id; 32]));
+        assert_eq!(b.to_bytes(), [2; 32]);
+        let text = format!(
+            r#"see {PATH}{a}b, {{"image":"\/v1\/media\/{b}"}} ?u=%2Fv1%2Fmedia%2F{c} sha256 {c} {PATH}0123"#
+        );
+        assert_eq!(Vec::from_iter(Address::all_in(text.as_bytes())), [a, b, c]);
+    }
 
     #[test]
     fn only_a_whole_address_is_found_in_a_url() {

@@ -344,6 +344,11 @@ fn the_limits_in_the_page_are_those_of_the_code() {
             "LIMIT_EXCEEDED",
         ),
         (
+            "uploaded files that a message names anywhere",
+            limits::NAMED_FILES as u64,
+            "LIMIT_EXCEEDED",
+        ),
+        (
             "the app's own fields of a message",
             limits::MESSAGE_FIELDS_BYTES as u64,
             "bytes; LIMIT_EXCEEDED",

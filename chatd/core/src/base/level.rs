@@ -98,6 +98,8 @@ pub enum Feature {
     Compaction,
     /// Encrypted one-to-one conversations whose ids both users derive.
     DirectGroups,
+    /// The server counts what names a file, and sweeps the files that nothing names.
+    FileReferences,
     /// The lists of users and groups, and the app's own ids and data of groups.
     Directory,
     /// Doubling the shards.
@@ -247,6 +249,7 @@ impl Feature {
             | Self::SplitChecks
             | Self::TotalRetention => Level(6),
             Self::DeviceTokens
+            | Self::FileReferences
             | Self::KeyedDeletion
             | Self::LostCursors
             | Self::Removals

@@ -14,7 +14,7 @@
 //! | 4 | feature level 4 | edits and expiry need a purge round; a deletion reaches copies that outlive the original; nobody acts on a message that they never had; an erased name stays unused until it signs in; blocks apply to marks and encrypted groups; deleted account data, revoked devices and created groups are limited; push tokens have owners; queued events can be leased; members are reconciled after a data loss; flushes and merges write segments of format 2; deletions name their messages; last-seen times are stored; apps and groups have permissions; users can be banned, muted and reported; users and groups are listed; history can be imported; threads, pins and mentions have rows |
 //! | 5 | feature level 5 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
 //! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval; a member's waiting device may reset an encrypted group; a one-to-one conversation has a derived id; files end with their messages; a reported file frees its id and its quota; a user has at most 25 reactions to a message; a thread's mark reaches the inbox; an edit names all who have hidden its message; a client id may lack a time |
-//! | 7 | feature level 7 | a revoked device's tokens are refused; devices without a subscription or keys are evicted first; a removed member cannot join again; bans and mutes outlast an erasure; only the backend lifts its own, and changes a permission that it has reserved; a group that the backend manages gets no new owner; unset rights to create groups and channels follow `start_direct`; an erasure records its idempotency key and whether it found an account; a replaced hook keeps `fail_closed` |
+//! | 7 | feature level 7 | a revoked device's tokens are refused; devices without a subscription or keys are evicted first; a removed member cannot join again; bans and mutes outlast an erasure; only the backend lifts its own, and changes a permission that it has reserved; a group that the backend manages gets no new owner; unset rights to create groups and channels follow `start_direct`; an erasure records its idempotency key and whether it found an account; a replaced hook keeps `fail_closed`; files are counted by reference, and their names are purged |
 
 use super::level::Level;
 
@@ -93,6 +93,11 @@ impl Rules {
     /// A file ends with its messages, and one that only a report keeps takes neither its id nor its user's quota.
     pub(crate) fn binds_files(self) -> bool {
         self >= Self::Six
+    }
+
+    /// Messages and stored values list the files that they name, and a purge round removes the name of a deleted file.
+    pub(crate) fn counts_file_references(self) -> bool {
+        self >= Self::Seven
     }
 
     /// One user cannot use up the reactions of a message.

@@ -13,7 +13,7 @@ pub mod support;
 use chat_proto::ids::{GroupId, MsgId, UserId};
 
 use self::erasure::Found;
-use self::media::{MediaQuery, MediaRows};
+use self::media::{MediaQuery, MediaRows, Swept};
 use self::moderation::Reports;
 use self::queues::{Batch, QueueStatus};
 use self::ranking::{Policy, Sample};
@@ -23,6 +23,7 @@ use crate::schema::command::backup::{
     BackupJob, BackupProgress, BackupUpdate, Backups, EndBackupJob,
 };
 use crate::schema::command::directory::Backfill;
+use crate::schema::command::file_references::SweepFiles;
 use crate::schema::command::import::ImportMark;
 use crate::schema::command::media::{MediaChange, MediaStep};
 use crate::schema::command::moderation::Resolve;
@@ -71,6 +72,8 @@ pub enum Call {
     ClaimTokens(ClaimTokens),
     /// Changes a file, at the user's shard. The reply is [`Reply::Media`] with the file, if it still has a row.
     Media(MediaChange),
+    /// Removes references to files, or withdraws unused files. The reply is [`Reply::Swept`].
+    SweepFiles(SweepFiles),
     /// Applies a step of an erasure or a purge round. The reply is [`Reply::Erasure`].
     Erase(command::erasure::Erase),
     /// Changes an app's policy, at the shard that the app hashes to. The reply is [`Reply::Policy`].
@@ -124,6 +127,7 @@ impl Call {
                 Feature::Backend
             }
             Self::Policy(it) if it.limits.is_some() || it.webhooks.is_some() => Feature::Backend,
+            Self::SweepFiles(_) | Self::Peek(Query::NeedsSweep { .. }) => Feature::FileReferences,
             Self::Signal { .. }
             | Self::WatchIdle
             | Self::Media(MediaChange {
@@ -240,6 +244,11 @@ pub enum Query {
     },
     /// The time before which all messages of the shard have expired. The reply is [`Reply::Count`] of ms since 1970.
     ExpiredBefore,
+    /// Whether [`Call::SweepFiles`] has work. The reply is [`Reply::Count`] of 0 or 1.
+    NeedsSweep {
+        /// The same as [`SweepFiles::expired_ms`].
+        expired_ms: u64,
+    },
     /// A user's devices, and the delivery of a message.
     Support(support::SupportQuery),
     /// Some endpoints, at shard 0.
@@ -285,6 +294,8 @@ pub enum Reply {
     Count(u64),
     /// The rows of uploaded files.
     Media(MediaRows),
+    /// The result of one step of the sweep of files.
+    Swept(Swept),
     /// The answer to a step or a read of an erasure.
     Erasure(Box<Found>),
     /// API keys, by id.

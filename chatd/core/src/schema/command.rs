@@ -9,6 +9,7 @@ pub mod blocks;
 pub mod compaction;
 pub mod directory;
 pub mod erasure;
+pub mod file_references;
 pub mod groups;
 pub mod import;
 pub mod marks;
@@ -36,6 +37,7 @@ use self::blocks::Block;
 use self::compaction::{Expire, Flush, LowWaterMark, Merge};
 use self::directory::Backfill;
 use self::erasure::Erase;
+use self::file_references::SweepFiles;
 use self::groups::GroupOp;
 use self::import::{ImportMark, ImportMessage};
 use self::marks::{Acks, Marks, MarksConfirm};
@@ -162,6 +164,8 @@ commands! {
     41 PushChange,
     /// Records a step in the life of a user's file.
     48 MediaChange,
+    /// Removes references to files, and withdraws the files that have none.
+    49 SweepFiles,
     /// Replaces or deletes an app's ranking model, in shard 0.
     58 RankingChange,
     /// Flushes, and marks the state for a backup. It stands alone in its entry.

@@ -277,6 +277,20 @@ pub(crate) fn flush_times(store: &impl ReadRows) -> Result<Vec<(u64, u64)>, Unre
         .collect()
 }
 
+/// The time before which all messages of the shard have expired, or 0. It is that of the newest expired run's flush,
+/// unless a later flush shows that the clock was ahead then.
+pub(crate) fn expired_before_ms(store: &impl ReadRows) -> Result<u64, Unreadable> {
+    let through = progress(store)?.expired_through;
+    let mut times = flush_times(store)?;
+    times.retain(|(position, _)| *position >= through);
+    let is_dated = through > 0
+        && times
+            .first()
+            .is_some_and(|(position, _)| *position == through);
+    let earliest_ms = times.into_iter().map(|(_, ms)| ms).min();
+    Ok(earliest_ms.filter(|_| is_dated).unwrap_or(0))
+}
+
 /// The range that finds an inbox's first event from `inbox_seq` on.
 pub(crate) fn first_event(inbox: InboxKey, inbox_seq: u64) -> Range {
     Range {

@@ -91,6 +91,8 @@ pub(crate) struct References {
     pub(crate) silent: bool,
     #[prost(int64, tag = "70")]
     pub(crate) thread: i64,
+    #[prost(message, optional, boxed, tag = "71")]
+    declaration: Option<Box<frame::Declaration>>,
 }
 
 /// The same for a `Content`.
@@ -109,6 +111,11 @@ struct MoreFiles {
 }
 
 impl References {
+    /// The id of the message that an encrypted message edits, or 0.
+    pub(crate) fn replaces(&self) -> i64 {
+        self.declaration.as_ref().map_or(0, |it| it.replaces)
+    }
+
     /// The URLs of the files and of their thumbnails.
     pub(crate) fn file_urls(&self) -> impl Iterator<Item = &str> {
         let files = self.content.iter().flat_map(|it| {

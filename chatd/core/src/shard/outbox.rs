@@ -8,7 +8,7 @@
 //!
 //! Each destination may have `outbox_bytes` of unconfirmed entries, each counted with its body and
 //! [`ROW_BYTES`]. A command that would exceed this gets OVERLOADED and writes nothing. Lists of devices
-//! and of members are exempt.
+//! and of members, and removed references to files, are exempt.
 //!
 //! Invariants:
 //! - The rows of an outbox are exactly those after `confirmed`, up to `last`. Their bytes are `bytes()`.
@@ -94,7 +94,27 @@ impl Outboxes {
         entries: Vec<(ShardId, Effect)>,
         changes: &mut Changes,
     ) -> Stepped<()> {
-        let mut outboxes = Self::read(shard, entries.iter().map(|it| it.0))?.after(changes)?;
+        let outboxes = Self::read(shard, entries.iter().map(|it| it.0))?;
+        outboxes.push_each(shard, entries, changes)
+    }
+
+    /// Like [`Self::push_all`], for small entries that must not be refused.
+    pub(crate) fn push_all_without_limit(
+        shard: &View<'_>,
+        entries: Vec<(ShardId, Effect)>,
+        changes: &mut Changes,
+    ) -> Stepped<()> {
+        let outboxes = Self::read(shard, entries.iter().map(|it| it.0))?;
+        outboxes.without_limit().push_each(shard, entries, changes)
+    }
+
+    fn push_each(
+        self,
+        shard: &View<'_>,
+        entries: Vec<(ShardId, Effect)>,
+        changes: &mut Changes,
+    ) -> Stepped<()> {
+        let mut outboxes = self.after(changes)?;
         for (to, effect) in entries {
             outboxes.push(shard.context.shard, to, effect, None, changes)?;
         }

@@ -21,6 +21,7 @@ use crate::access::{queued, sanctions};
 use crate::base::plant::is_planted;
 use crate::base::rules::Rules;
 use crate::replication::store::{Key, Row, Unreadable};
+use crate::schema::command::media::MediaFile;
 use crate::schema::command::outbox::OutboxRow;
 use crate::schema::rows::group::{Group, group_key_at, log_key};
 use crate::schema::rows::keys::values::Named;
@@ -160,7 +161,7 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
 
 /// The id of the message or operation of which a row may hold a text or a digest. A purge round rewrites only
 /// the runs that have a subject in its ranges. An erasure makes it
-/// check all runs, so rows that hold only names have no subject.
+/// check all runs, so rows that hold only names have no subject. A file has one for the time of its upload.
 #[must_use]
 pub fn subject(key: &Key, header: &[u8]) -> Option<u64> {
     let msg_id = match family::of(key.family)?.mask() {
@@ -176,6 +177,7 @@ pub fn subject(key: &Key, header: &[u8]) -> Option<u64> {
         None if key.family == family::OUTBOX => {
             OutboxRow::decode(header).ok()?.effect?.effect?.subject()?
         }
+        None if key.family == family::FILE => MediaFile::decode(header).ok()?.subject()?,
         None => return None,
     };
     (msg_id > 0).then_some(msg_id.cast_unsigned())

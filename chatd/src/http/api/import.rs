@@ -547,6 +547,7 @@ fn check(
         content: Some(context.content(message.content.clone())?),
         reply_to: message.reply_to.as_ref().map_or(Ok(thread), id_of)?,
         thread,
+        declaration: None,
         mentions: context.mentions(&message.mentions)?,
         // A client that is connected during the import must not alert its user either.
         silent: true,

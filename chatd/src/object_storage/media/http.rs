@@ -213,7 +213,7 @@ impl Media {
     /// A signed URL of a file that only reports keep, or `None` for any other file.
     pub(crate) async fn sign_withdrawn(&self, address: &str) -> Result<Option<String>, Refusal> {
         let file = match self.stored(address).await {
-            Ok(file) if file.is_withdrawn => file,
+            Ok(file) if self.is_gone(&file) => file,
             Err(refusal) if refusal.code != Code::NotFound => return Err(refusal),
             _ => return Ok(None),
         };
@@ -232,7 +232,7 @@ impl Media {
 
     async fn redirect(&self, store: &Store, address: &str, in_body: bool) -> Answer {
         let file = self.stored(address).await?;
-        if file.is_withdrawn {
+        if self.is_gone(&file) {
             return Err(not_found());
         }
         let url = store.download_url(&file).await;

@@ -87,7 +87,7 @@ impl Media {
             Body::MediaList(list) => {
                 let rows = self.page(user, list.after).await?;
                 let last = rows.files.get(PAGE_FILES - 1);
-                let kept = rows.files.iter().filter(|file| !file.is_deleted());
+                let kept = rows.files.iter().filter(|file| !self.is_gone(file));
                 Ok(Body::MediaPage(frame::MediaPage {
                     files: kept.map(|file| self.shown(file)).collect(),
                     next: last.map_or(0, |file| file.id),
@@ -107,11 +107,12 @@ impl Media {
         create: frame::MediaCreate,
     ) -> Result<frame::MediaUpload, Refusal> {
         let mut rows = self.rows(user, create.id).await?;
-        if let Some(file) = rows
-            .files
-            .pop_if(|file| file.state() == MediaState::Deleting)
-        {
-            self.remove(&file, MediaStep::Delete(())).await?;
+        if let Some(file) = rows.files.pop_if(|it| self.is_gone(it) && !it.is_withdrawn) {
+            let step = match file.state() {
+                MediaState::Deleting => MediaStep::Delete(()),
+                _ => MediaStep::Withdraw(()),
+            };
+            self.remove(&file, step).await?;
             rows = self.rows(user, create.id).await?;
         }
         // The uploader must not learn of a report, so its file takes neither an id nor a part of the quota.
@@ -230,7 +231,7 @@ impl Media {
     async fn missing(&self, file: &MediaFile) -> Result<Vec<Part>, Refusal> {
         match file.state() {
             MediaState::Uploading => self.or_lost(file, self.store()?.missing(file).await).await,
-            MediaState::Stored if !file.is_withdrawn => Ok(Vec::new()),
+            MediaState::Stored if !self.is_gone(file) => Ok(Vec::new()),
             MediaState::Stored | MediaState::Deleting => Err(not_found()),
         }
     }

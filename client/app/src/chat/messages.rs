@@ -135,7 +135,6 @@ fn enqueue_operation(
             return Err(ChatError::invalid("the message was deleted"));
         }
         Kind::Edited(_) => item.stored.extras = old.extras,
-        Kind::Deleted(it) if it.for_everyone && is_own => item.dropped_files = old.file_urls(),
         _ => {}
     }
     item.stored.entry.event.what = Some(What::Operation(frame::Operation {

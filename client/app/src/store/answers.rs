@@ -4,7 +4,6 @@ use chat_client::Code;
 
 use super::{
     Db,
-    jobs::Job,
     records::{Item, Row, Stored},
 };
 use crate::error::{ChatError, Result};
@@ -50,16 +49,9 @@ impl Db<'_> {
 
     pub(super) fn store_acceptance(&self, row: &mut Row, mut item: Item, id: i64) -> Result<()> {
         (item.is_sent, item.stored.entry.event.msg_id) = (true, id);
-        self.delete_dropped_files(&mut item)?;
         self.release_edit(&mut item, id)?;
         self.save_item(&item)?;
         self.renumber(row, &item.stored)
-    }
-
-    fn delete_dropped_files(&self, item: &mut Item) -> Result<()> {
-        item.dropped_files
-            .drain(..)
-            .try_for_each(|url| self.add_job(&Job::DeleteFile { url }))
     }
 
     /// Removes the item whose event this is, and gives the event its number.
@@ -79,7 +71,6 @@ impl Db<'_> {
         };
         let Some(mut item) = item else { return Ok(()) };
         event.outbox_number = item.number();
-        self.delete_dropped_files(&mut item)?;
         self.release_edit(&mut item, event.id())?;
         self.move_cached(row.id, -item.number(), event.id())?;
         self.delete_item(&item)

@@ -310,9 +310,7 @@ pub(crate) struct Item {
     /// The ids of its last files, which are not uploaded yet.
     #[prost(fixed64, repeated, packed = "false", tag = "2")]
     pub(crate) uploads: Vec<u64>,
-    /// The user's files that no message names once it is accepted.
-    #[prost(string, repeated, tag = "3")]
-    pub(crate) dropped_files: Vec<String>,
+    // Earlier versions have used the tag 3.
     #[prost(string, optional, tag = "4")]
     pub(crate) failure: Option<String>,
     #[prost(uint32, optional, tag = "5")]

@@ -100,7 +100,7 @@ impl Device {
         if conversation.is_joined() && conversation.state.unsent.is_some() {
             self.deliver(&mut conversation).await?;
         }
-        self.delete_dropped_files(&mut conversation).await
+        Ok(())
     }
 
     /// The entries that no earlier call has returned, with edits and reactions as entries of their own.

@@ -3,7 +3,7 @@
 
 use std::mem::take;
 
-use chat_client::{Code, Pending, SendError};
+use chat_client::{Code, Pending, SendError, client::internal};
 use chat_wire::{
     frame::{self, mls_plaintext::What},
     ids::{ClientId, GroupId},
@@ -39,20 +39,27 @@ impl Device {
             self.deliver(&mut conversation).await?;
         }
         self.read_own(&mut conversation).await?;
-        let dropped_files = match plaintext.replacement() {
-            Some((target, new)) => self.dropped_files(&mut conversation, target, new).await?,
-            None => Vec::new(),
-        };
         conversation.state.unsent = Some(OwnMessage {
-            dropped_files,
             thread: plaintext.thread,
             plaintext: plaintext.with_id(self.client.new_id()),
             ..OwnMessage::default()
         });
-        let sent = self.deliver_or_drop(&mut conversation).await;
-        // The message is sent even if this fails, and the next `send` or `sync` tries again.
-        drop(self.delete_dropped_files(&mut conversation).await);
-        sent
+        self.deliver_or_drop(&mut conversation).await
+    }
+
+    /// Deletes a message for everyone.
+    ///
+    /// # Errors
+    /// [`Error::Request`].
+    pub async fn delete_for_everyone(
+        &mut self,
+        group: GroupId,
+        msg_id: i64,
+    ) -> Result<frame::Sent, Error> {
+        Ok(self
+            .client
+            .delete_for_everyone(group.into(), msg_id)
+            .await?)
     }
 
     /// Reads the events of the device's own messages if many wait in the state.
@@ -147,8 +154,8 @@ impl Device {
         };
         let stored = ClientId::from_slice(&own.id).zip(own.encrypted.clone());
         let (id, encrypted) = stored.expect("the caller has stored a ciphertext");
-        self.client
-            .send_encrypted_in_thread(own.thread, id, group, encrypted, silent)
-            .await
+        let mut send = internal::encrypted_send(own.thread, id, group, encrypted, silent);
+        internal::declare(&mut send, &own.plaintext, &own.extras);
+        internal::send(&self.client, id, send).await
     }
 }

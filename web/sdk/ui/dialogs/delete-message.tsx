@@ -1,11 +1,11 @@
 /** The dialog that asks for whom a message is deleted. */
 
-import { useState, type ReactElement } from "react";
+import type { ReactElement } from "react";
 import type { Message } from "../../index.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
 import { previewText } from "../widgets/rich-text.js";
-import { Dialog, Switch } from "./dialog.js";
+import { Dialog } from "./dialog.js";
 
 interface Props {
   message: Message;
@@ -17,13 +17,11 @@ interface Props {
 export function DeleteMessage({ message, mayDeleteForEveryone, mayDeleteForMe, onClose }: Props): ReactElement {
   const t = useTexts();
   const model = useModel();
-  const [deletesFile, setDeletesFile] = useState(true);
-  const hasFile = mayDeleteForEveryone && message.content.type === "media";
   const button = (label: string, forEveryone: boolean): ReactElement => (
     <button
       className="button danger"
       onClick={() => {
-        model.attempt(model.client.delete(message, { forEveryone, keepFiles: !deletesFile }));
+        model.attempt(model.client.delete(message, { forEveryone }));
         onClose();
       }}
     >
@@ -36,10 +34,6 @@ export function DeleteMessage({ message, mayDeleteForEveryone, mayDeleteForMe, o
         <span>{previewText(model, message, 200)}</span>
       </blockquote>
       <p className="muted">{mayDeleteForEveryone || mayDeleteForMe ? t("delete.final") : t("delete.notAllowed")}</p>
-      {hasFile && message.mine && (
-        <Switch label={t("delete.file")} hint={t("delete.fileHint")} isOn={deletesFile} onChange={setDeletesFile} />
-      )}
-      {hasFile && !message.mine && <p className="muted">{t("delete.fileStays")}</p>}
       {mayDeleteForEveryone && button(t("delete.forEveryone"), true)}
       {mayDeleteForMe && button(t("delete.forMe"), false)}
     </Dialog>

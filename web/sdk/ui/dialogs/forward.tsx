@@ -14,7 +14,7 @@ import { Dialog, useWork } from "./dialog.js";
 
 const MAX_CHOICES = 50;
 
-/** Resolves once the copy is sent. The files are copied, so that each message can be deleted or encrypted without the other. */
+/** Resolves once the copy is sent. The files are copied, so that each message can be encrypted without the other. */
 async function forward({ client, options }: Model, { content, text }: Message, to: bigint): Promise<unknown> {
   const links = filesIn(content).filter(({ url }) => !isOwnHost(client, url));
   const own = filesIn(content).filter((it) => !links.includes(it));

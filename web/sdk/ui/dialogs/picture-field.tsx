@@ -21,7 +21,7 @@ export function PictureField(props: {
   const { account, client, people } = useModel();
   const input = useRef<HTMLInputElement>(null);
   const setPicture = (file: File | undefined): void =>
-    work.run(() => setAvatar(client, owner, file, url).then(() => isGroup(owner) || people.refresh(owner)));
+    work.run(() => setAvatar(client, owner, file).then(() => isGroup(owner) || people.refresh(owner)));
   const chosen = ({ currentTarget }: { currentTarget: HTMLInputElement }): void => {
     if (currentTarget.files?.[0]) setPicture(currentTarget.files[0]);
     currentTarget.value = "";

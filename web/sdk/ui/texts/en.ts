@@ -62,9 +62,6 @@ export const en = {
   "conversation.unknownName":
     "Nobody has signed in as “{name}” yet. Check the spelling, including capital letters. Whoever takes this name gets your messages.",
   "conversation.unnamed": "Unnamed conversation",
-  "delete.file": "Delete the file too",
-  "delete.fileHint": "When you delete for everyone, links to the file stop working.",
-  "delete.fileStays": "The file stays until the person who uploaded it deletes it.",
   "delete.final": "This cannot be undone.",
   "delete.forEveryone": "Delete for everyone",
   "delete.forMe": "Delete for me",

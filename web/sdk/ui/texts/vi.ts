@@ -59,9 +59,6 @@ export const vi: Texts = {
   "conversation.unknownName":
     "Chưa có ai đăng nhập với tên “{name}”. Hãy kiểm tra chính tả, kể cả chữ hoa. Ai dùng tên này sẽ nhận được tin nhắn của bạn.",
   "conversation.unnamed": "Cuộc trò chuyện chưa có tên",
-  "delete.file": "Xóa cả tệp",
-  "delete.fileHint": "Khi bạn xóa với mọi người, các liên kết đến tệp sẽ ngừng hoạt động.",
-  "delete.fileStays": "Tệp vẫn còn cho đến khi người tải lên xóa nó.",
   "delete.final": "Không thể hoàn tác thao tác này.",
   "delete.forEveryone": "Xóa với mọi người",
   "delete.forMe": "Xóa ở phía tôi",

@@ -324,7 +324,7 @@ async fn delete_inbox(
 
 /// Waits until all entries that are in any outbox now are confirmed. Returns each shard's state from
 /// before the wait.
-async fn drain(cluster: &impl Cluster) -> Result<Vec<(ShardId, Found)>, Refusal> {
+pub async fn drain(cluster: &impl Cluster) -> Result<Vec<(ShardId, Found)>, Refusal> {
     let states = everywhere(cluster, read(Query::Shard)).await?;
     for (shard, before) in &states {
         let mut waiting = before.outboxes.first().copied();

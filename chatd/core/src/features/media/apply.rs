@@ -19,10 +19,16 @@ use crate::schema::command::media::{
 };
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::policy::Right;
+use crate::schema::rows::removed::ALL_IDS;
 use crate::schema::view::{Stepped, View, refuse, user};
 use crate::shard::changes::Changes;
+use crate::shard::purge;
 
 pub(crate) mod lifetime;
+pub(crate) mod references;
+pub(crate) mod referrers;
+pub(crate) mod sweep;
+pub(crate) mod uses;
 
 /// Applies a change, and answers with the file as it is afterwards.
 pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Changes) -> Stepped<()> {
@@ -55,6 +61,16 @@ pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Chang
         }
         (Some(_), other) => other,
     };
+    if let (Some(file), None) = (&old, &new)
+        && shard.context.rules.counts_file_references()
+        && !file.name.is_empty()
+    {
+        purge::schedule_texts(
+            shard,
+            [file.subject().map_or(ALL_IDS, |id| id..=id)],
+            changes,
+        )?;
+    }
     if new != old {
         replace(change.user, old.as_ref(), new.as_ref(), &mut usage, changes);
     }
@@ -73,9 +89,17 @@ fn load(shard: &View<'_>, user: u64, id: u64, secret: &[u8]) -> Stepped<Option<M
 }
 
 /// Changes the lifetime of a file, which leaves its user's usage as it is.
-fn update(old: &MediaFile, changes: &mut Changes, change: impl FnOnce(&mut MediaFile)) {
+fn update(
+    shard: &View<'_>,
+    old: &MediaFile,
+    changes: &mut Changes,
+    change: impl FnOnce(&mut MediaFile),
+) {
     let (mut new, mut unused) = (old.clone(), MediaUsage::default());
     change(&mut new);
+    if shard.context.rules.counts_file_references() {
+        new.changed_at = shard.context.position;
+    }
     subtract(old, &mut unused, changes);
     add(&new, &mut unused, changes);
 }
@@ -174,6 +198,7 @@ fn create(
         state: MediaState::Uploading.into(),
         due_ms: shard.context.ts_ms.saturating_add(reservation.timeout_ms),
         may_expire,
+        is_counted: shard.context.rules.counts_file_references(),
         ..MediaFile::default()
     };
     if may_expire && reservation.conversation != 0 {
@@ -197,11 +222,13 @@ fn advance(mut file: MediaFile, step: &MediaStep, now_ms: u64) -> Option<MediaFi
             file.set_state(MediaState::Stored);
             file.multipart_id.clear();
             file.due_ms = 0;
-            if file.used_ms != 0 {
+            if file.used_ms > ENDED_MS {
                 file.used_ms = now_ms;
             }
         }
-        (MediaStep::WithdrawUnused(ms), MediaState::Stored) if *ms == file.used_ms => {
+        (MediaStep::WithdrawUnused(ms), MediaState::Stored)
+            if *ms == file.used_ms && file.references == 0 =>
+        {
             return advance(file, &MediaStep::Withdraw(()), now_ms);
         }
         (MediaStep::Withdraw(()), MediaState::Stored) if file.reports > 0 => {

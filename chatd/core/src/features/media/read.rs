@@ -5,14 +5,17 @@ use prost::Message;
 
 use crate::schema::rows::queue::decode_rows;
 
-use super::rows::{Removal, USED, displaced_key, file_key, usage_key};
+use super::rows::{
+    Removal, USED, copies_through, displaced_key, file_key, first_release, unused_until, usage_key,
+};
 use crate::access::relations;
 use crate::base::plant::is_planted;
 use crate::replication::store::{Key, ReadRows, Unreadable};
 use crate::rpc::service::media::{MediaQuery, MediaRows, PAGE_FILES};
-use crate::schema::command::media::{MediaFile, MediaState};
+use crate::schema::command::media::{ENDED_MS, MediaFile, MediaState};
 use crate::schema::rows::family::{FILE, MEDIA_REMOVAL};
 use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::progress::progress;
 
 fn page<M: Message + Default>(
     store: &impl ReadRows,
@@ -80,6 +83,20 @@ pub(crate) fn query(
         found.usage = store.load(&usage_key(user))?.unwrap_or_default();
     }
     Ok(found)
+}
+
+/// Whether the sweep has references to remove or files to withdraw.
+pub(crate) fn needs_sweep(store: &impl ReadRows, expired_ms: u64) -> Result<bool, Unreadable> {
+    for range in [
+        copies_through(progress(store)?.expired_through, 1),
+        first_release(),
+        unused_until(expired_ms.max(ENDED_MS), 1),
+    ] {
+        if !store.range(&range)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The address and the size of every stored file of a shard. It seeks twice for each inbox.

@@ -183,8 +183,9 @@ fn used_until(world: &World, ms: u64) -> Vec<u64> {
 }
 
 #[test]
-fn each_message_renews_a_file_but_only_its_user_begins_its_expiry() {
+fn at_level_six_each_message_renews_a_file_but_only_its_user_begins_its_expiry() {
     let mut world = World::new(1);
+    world.rules = Rules::Six;
     let [own, sticker] = [1, 2].map(|id| store(&mut world, id, 0));
     send(&mut world, "bob", &sticker);
     send(&mut world, "ann", &sticker);

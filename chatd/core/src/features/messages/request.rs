@@ -159,6 +159,7 @@ pub(crate) fn build_send(
             (other, _) => other,
         },
         thread: send.thread,
+        declaration: epoch.and(send.declaration.take()),
         mentions: send.mentions.clone(),
         silent: send.silent,
         client_msg_id: Bytes::copy_from_slice(&id.0),

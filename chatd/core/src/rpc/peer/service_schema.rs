@@ -2,7 +2,7 @@
 
 use crate::base::codec::{codec_enum, codec_protobuf};
 use crate::rpc::service::erasure::{Found, LogPlace};
-use crate::rpc::service::media::{MediaQuery, MediaRows};
+use crate::rpc::service::media::{MediaQuery, MediaRows, Swept};
 use crate::rpc::service::queues::{Batch, QueueStatus};
 use crate::rpc::service::{self, Call, Query, Reply};
 use crate::schema::command;
@@ -29,6 +29,7 @@ codec_enum!(Call {
     209 = Sample(policies),
     3 = Settle(settle),
     180 = Media(change),
+    181 = SweepFiles(sweep),
     4 = Replay(replay),
     228 = Erase(erase),
     5 = Purge(purge),
@@ -67,6 +68,7 @@ codec_enum!(Query {
     252 = Apps { from },
     3 = Queues,
     180 = Media(query),
+    181 = NeedsSweep { expired_ms },
     4 = Due { queue, limit },
     5 = DeadLetters { queue, after, limit },
 });
@@ -79,7 +81,12 @@ codec_enum!(MediaQuery {
     5 = Displaced { user, id, high, low },
 });
 
-codec_protobuf!(MediaChange, MediaRows,);
+codec_protobuf!(
+    MediaChange,
+    MediaRows,
+    command::file_references::SweepFiles,
+    Swept,
+);
 
 codec_enum!(service::erasure::Query {
     1 = Open,
@@ -108,6 +115,7 @@ codec_enum!(Reply {
     3 = ApiKeys(keys),
     214 = Backups(jobs),
     180 = Media(rows),
+    181 = Swept(swept),
     208 = Models(models),
     209 = Samples { samples, waiting, dropped },
     4 = Endpoints { revision, endpoints },

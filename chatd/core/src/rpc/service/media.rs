@@ -41,7 +41,7 @@ pub enum MediaQuery {
     },
     /// A page of the shard's files whose removal is due, oldest first.
     Due,
-    /// A page of the shard's files whose last use is not after this time, oldest first. It needs feature level 6.
+    /// A page of the shard's files without references whose last use is not after this time, oldest first. It needs feature level 6.
     UsedUntil(u64),
 }
 
@@ -54,6 +54,17 @@ pub struct MediaRows {
     /// The usage of the user whom the call names.
     #[prost(message, required, tag = "2")]
     pub usage: MediaUsage,
+}
+
+/// The result of one step of the sweep.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Swept {
+    /// The log index of the step.
+    #[prost(uint64, tag = "1")]
+    pub position: u64,
+    /// The step has found work, so another one may find more.
+    #[prost(bool, tag = "2")]
+    pub has_changed: bool,
 }
 
 /// The sums over a user's files. A file counts from its creation until its bytes are removed.

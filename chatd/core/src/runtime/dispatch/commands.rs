@@ -91,6 +91,7 @@ appliers! {
         Purge => queues::apply::settle::purge,
         PushChange => queues::apply::push::change,
         MediaChange => media::apply::change,
+        SweepFiles => media::apply::sweep::sweep,
         RankingChange => ranking::apply::change,
         Erase => erasure::apply::apply,
         ClaimTokens => queues::apply::tokens::claim_stored,

@@ -1,7 +1,7 @@
 //! Passes the facts of a command that was just applied to the features that react to them. Those can still
 //! refuse the command.
 
-use crate::features::media::apply::lifetime;
+use crate::features::media::apply::{lifetime, uses};
 use crate::features::{mentions, pins, queues, threads};
 use crate::schema::command::Command;
 use crate::schema::command::accounts::{Account, AccountChange};
@@ -27,11 +27,15 @@ pub(crate) fn react_to_facts(
         _ => &[],
     };
     references.mentions.retain(|it| !blockers.contains(it));
+    let counts_references = shard.context.rules.counts_file_references();
+    if counts_references {
+        uses::follow(shard, command, &references, changes)?;
+    }
     let mut entries = Vec::new();
     for at in 0..changes.facts.len() {
         let fact = changes.facts[at];
         index_fact(shard, command, &fact, &references, changes)?;
-        if references.file_urls().next().is_some() {
+        if !counts_references && references.file_urls().next().is_some() {
             let is_origin = at == 0 && !matches!(command, Command::Deliver(_));
             entries.extend(lifetime::bind_message(
                 shard,
@@ -51,7 +55,7 @@ pub(crate) fn react_to_facts(
         )?);
     }
     // A repeated command has written nothing.
-    let picture = new_picture(command).filter(|_| !changes.writes.is_empty());
+    let picture = new_picture(command).filter(|_| !counts_references && !changes.writes.is_empty());
     entries.extend(picture.and_then(|(url, by)| lifetime::keep(shard, url, by)));
     if !entries.is_empty() {
         Outboxes::push_all(shard, entries, changes)?;

@@ -25,6 +25,19 @@ pub(crate) fn apply_entry(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let effect = deliver.effect.as_ref().and_then(|e| e.effect.as_ref());
+    apply_effect(shard, deliver, effect, changes)?;
+    match effect.filter(|_| shard.context.rules.counts_file_references()) {
+        Some(effect) => media::apply::uses::follow_entry(shard, effect, changes),
+        None => Ok(()),
+    }
+}
+
+fn apply_effect(
+    shard: &View<'_>,
+    deliver: &Deliver,
+    effect: Option<&Effect>,
+    changes: &mut Changes,
+) -> Stepped<()> {
     match effect {
         Some(Effect::SentCopy(copy)) => messages::apply::store_sent_copy(shard, copy, changes),
         Some(Effect::GroupMessage(message)) => {
@@ -61,6 +74,8 @@ pub(crate) fn apply_entry(
         Some(Effect::NameTaken(name)) => erased_names::record_account(shard, name, changes),
         Some(Effect::FileReport(it)) => media::apply::count_report(shard, it, changes),
         Some(Effect::FileUse(it)) => media::apply::lifetime::bind(shard, it, changes),
+        Some(Effect::FileReferences(it)) => media::apply::references::count(shard, it, changes),
+        Some(Effect::CopyGone(it)) => media::apply::referrers::lose_copy(shard, it, changes),
         Some(Effect::ThreadMark(it)) => {
             crate::features::threads::apply::copy_mark(shard, it, changes)
         }

@@ -336,9 +336,12 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::Settings => Ok(Reply::Settings(Box::new(
             settings::current(store)?.unwrap_or_default(),
         ))),
-        Query::ExpiredBefore => Ok(Reply::Count(
-            crate::schema::rows::progress::progress(store)?.ids_before_ms,
-        )),
+        Query::ExpiredBefore => {
+            crate::shard::compaction::expired_before_ms(store).map(Reply::Count)
+        }
+        Query::NeedsSweep { expired_ms } => {
+            media::read::needs_sweep(store, expired_ms).map(|it| Reply::Count(it.into()))
+        }
         Query::Support(query) => {
             crate::features::support::read::query(store, query, now_ms).map(Reply::Support)
         }

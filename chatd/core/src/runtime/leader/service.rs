@@ -49,6 +49,7 @@ impl<S: ShardStore> Leading<'_, S> {
             Call::BackupUpdate(update) => update.into(),
             Call::Webhook(change) => change.into(),
             Call::Media(change) => change.into(),
+            Call::SweepFiles(sweep) => sweep.into(),
             Call::Ranking(change) => change.into(),
             Call::Sample(policies) => {
                 let lookup = self.leader.features.plan_samples(policies);

@@ -2,9 +2,10 @@
 //! are in a folder or a bucket, and never in the log.
 
 use bytes::Bytes;
+use chat_proto::ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId};
 use chat_proto::media::Address;
 
-/// The `used_ms` of a file whose group was deleted. It precedes every cutoff.
+/// The `used_ms` of a file that only its references keep. It precedes every cutoff.
 pub const ENDED_MS: u64 = 1;
 
 /// A file of a user, as its row stores it.
@@ -46,10 +47,11 @@ pub struct MediaFile {
     /// Its user has deleted the file, which is stored only for those reports.
     #[prost(bool, tag = "12")]
     pub is_withdrawn: bool,
-    /// The file can end with its messages. It is false for a picture of a user or a group, and before feature level 6.
+    /// The file can end with its messages. It is false for a sticker, and before feature level 6.
     #[prost(bool, tag = "13")]
     pub may_expire: bool,
-    /// When the file was last sent or declared, in ms since 1970, or [`ENDED_MS`]. It is 0 if it does not end with a message.
+    /// When the file was last declared, or sent without a reference, in ms since 1970, or [`ENDED_MS`]. It is 0 if the file
+    /// does not end with a message.
     #[prost(uint64, tag = "14")]
     pub used_ms: u64,
     /// The group with whose deletion the file ends, or 0.
@@ -58,9 +60,33 @@ pub struct MediaFile {
     /// The file is withdrawn and a later upload has its id, so the key of its row includes the secret.
     #[prost(bool, tag = "16")]
     pub is_displaced: bool,
+    /// The messages and stored values that name the file.
+    #[prost(uint32, tag = "17")]
+    pub references: u32,
+    /// The file was uploaded at feature level 7 or later, so `references` includes all of its uses.
+    #[prost(bool, tag = "18")]
+    pub is_counted: bool,
+    /// The log index at which the references or `used_ms` last changed, from feature level 7 on.
+    #[prost(uint64, tag = "19")]
+    pub changed_at: u64,
 }
 
 impl MediaFile {
+    /// Whether the file's last use has ended. A reference that arrives before the sweep brings the file back.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.state() == MediaState::Stored && self.used_ms == ENDED_MS && self.references == 0
+    }
+
+    /// The number by which a purge round finds the runs that have the file's name. An older file has none.
+    pub(crate) fn subject(&self) -> Option<i64> {
+        let ms = self
+            .created_ms
+            .saturating_sub(MSG_ID_EPOCH_MS)
+            .min(MSG_ID_MAX_MS);
+        self.is_counted.then(|| MsgId::new(ms, ShardId(0), 1).0)
+    }
+
     /// Whether the file is gone for its user.
     #[must_use]
     pub fn is_deleted(&self) -> bool {
@@ -128,7 +154,7 @@ pub enum MediaStep {
     /// Begins the removal as soon as no report names the file. It needs feature level 5.
     #[prost(message, tag = "9")]
     Withdraw(()),
-    /// Like `Withdraw`, if this is still the file's `used_ms`. It needs feature level 6.
+    /// Like `Withdraw`, if this is still the file's `used_ms`. Only feature level 6 writes it.
     #[prost(uint64, tag = "10")]
     WithdrawUnused(u64),
 }

@@ -3,6 +3,7 @@
 use prost::Message;
 
 use super::blocks::Block;
+use super::file_references::{CopyGone, FileReferences};
 use super::groups::{GroupChanged, GroupMessage};
 use super::media::FileReport;
 use super::messages::SentCopy;
@@ -61,6 +62,8 @@ impl Deliver {
             | Effect::Policy(_)
             | Effect::FileReport(_)
             | Effect::FileUse(_)
+            | Effect::FileReferences(_)
+            | Effect::CopyGone(_)
             | Effect::ThreadMark(_)
             | Effect::GroupDeleted(_)
             | Effect::Block(_) => None,
@@ -74,7 +77,7 @@ pub struct OutboxEffect {
     /// The kind of the entry.
     #[prost(
         oneof = "Effect",
-        tags = "1, 2, 3, 20, 21, 30, 44, 50, 60, 61, 62, 70, 71, 72, 90, 91"
+        tags = "1, 2, 3, 20, 21, 30, 44, 50, 60, 61, 62, 70, 71, 72, 90, 91, 92, 93"
     )]
     pub effect: Option<Effect>,
 }
@@ -124,12 +127,18 @@ pub enum Effect {
     /// A report names a file of the destination, or is resolved.
     #[prost(message, tag = "72")]
     FileReport(FileReport),
-    /// A message or a picture has a file of a user of the destination.
+    /// A message or a picture has a file of a user of the destination. Only feature level 6 writes it.
     #[prost(message, tag = "90")]
     FileUse(super::media::FileUse),
     /// A user of the destination has read a thread of a group.
     #[prost(message, tag = "91")]
     ThreadMark(super::threads::ThreadMark),
+    /// A message or a stored value names files of a user of the destination, or has ceased to.
+    #[prost(message, tag = "92")]
+    FileReferences(FileReferences),
+    /// Copies of a message with files are gone, and the destination has committed that message.
+    #[prost(message, tag = "93")]
+    CopyGone(CopyGone),
 }
 
 impl Effect {
@@ -147,6 +156,8 @@ impl Effect {
             | Self::Policy(_)
             | Self::FileReport(_)
             | Self::FileUse(_)
+            | Self::FileReferences(_)
+            | Self::CopyGone(_)
             | Self::ThreadMark(_)
             | Self::GroupDeleted(_)
             | Self::TokenClaim(_)

@@ -68,11 +68,13 @@ families! {
     /// `group u64`. joined_seq, joined_id, sees_earlier and the inbox_seq of the join to a channel.
     14 MEMBERSHIP: User, Some(Channels), Never, [WithInbox], As("group"), WithOwner;
     /// `id u64`. The secret, size, type, name, multipart id, created_ms, state, due_ms, reports,
-    /// is_withdrawn, may_expire, used_ms and group of an uploaded file. If a later upload takes the id of a withdrawn
+    /// is_withdrawn, may_expire, used_ms, group, references, is_counted and changed_at of an uploaded file. If a later upload takes the id of a withdrawn
     /// file, the secret follows that file's id in the key.
     15 FILE: User, Some(Media), Never, [WithInbox], As("file"), WithOwner;
     /// No sub-key. The bytes, files, unfinished uploads and withdrawn bytes. A user without files has no row.
     16 MEDIA_USAGE: User, Some(Media), Never, [WithInbox], Internal, WithOwner;
+    /// The first 16 bytes of BLAKE3 over a file's address and the key of a referrer that names it. No value.
+    17 FILE_REFERENCE: User, Some(FileReferences), Never, [WithInbox], Internal, WithOwner;
     /// No sub-key. Each device with key packages, and a digest of its signature key.
     18 ENCRYPTING_DEVICES: User, Some(Encryption), Never, [WithInbox], Omitted, WithOwner;
     /// `device u64 · number u64`. A package; a claimed one stays while its claim is remembered. The row
@@ -196,7 +198,7 @@ families! {
     /// `id u64`. app, name, URL, secret, event types and retry_ms. Only shard 0 has it.
     134 ENDPOINT: Shard, Some(Webhooks), Never, [NotPersonal], Internal, SystemOnly;
     /// `list u64 · user u64 · id u64`. The user and the id of a file. The list is the due_ms of a file that is being
-    /// uploaded or deleted. For a file that ends with its messages, it is 2^62 plus used_ms, and in a second row its group.
+    /// uploaded or deleted. For a file that ends with its messages, it is its group, and 2^62 plus used_ms while it has no references.
     135 MEDIA_REMOVAL: Shard, Some(Media), Never, [Drained], Internal, ById(8);
     /// `hash of the app u64`. app, version, mode, pause_ms, weights, squared gradients, sends, sums of
     /// reciprocal ranks and the ids of the last changes. Only shard 0 has it.
@@ -234,6 +236,13 @@ families! {
     156 DIRECTORY: Shard, Some(Directory), Never, [BesideInbox], Internal, ById(24);
     /// No sub-key. The inbox key up to which older users and groups are listed. It is deleted when all are.
     157 DIRECTORY_SCAN: Shard, Some(Directory), Never, [NotPersonal], Internal, Copied;
+    /// `inbox key u64 · id u64 · home's inbox key u64 · sender's inbox key u64` of a message or a value that names files. Under
+    /// the home's key: addresses, author, position, version, readers and weight. A row without a value lists a message under its author.
+    160 FILE_REFERRER: Shard, Some(FileReferences), Never, [Keeps("the ids and addresses, for as long as the message")], Internal, ByKey(16);
+    /// `position u64 · body offset u64` of a command that has stored a body with files. The referrer, the version and the reader.
+    161 FILE_COPY: Shard, Some(FileReferences), Never, [Keeps("the ids, until the run expires")], Internal, Copied;
+    /// `inbox key u64` of an erased user or a deleted group whose referrers are being ended. position and next.
+    162 FILE_RELEASE: Shard, Some(FileReferences), Never, [Keeps("the inbox key, until the next sweep")], Internal, Copied;
 }
 
 /// The declaration of a family, or `None` if no family has this number.

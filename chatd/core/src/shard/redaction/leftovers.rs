@@ -37,6 +37,10 @@ pub fn may_stay(key: &Key, header: Option<&[u8]>, rows: &dyn RowSource) -> bool 
         | family::HEAD
         | family::MARK
         | family::MARK_VERSION
+        | family::FILE_REFERENCE
+        | family::FILE_REFERRER
+        | family::FILE_COPY
+        | family::FILE_RELEASE
         | family::LAST_SEEN
         | family::MEMBER_MARK
         | family::GROUP_HEAD

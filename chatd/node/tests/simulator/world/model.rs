@@ -81,6 +81,8 @@ struct Play<'a> {
     erasure: Option<(Who, Erasure)>,
     /// Every file that was uploaded, with its owner and the marker in its name.
     files: Vec<(Who, Marker, MediaFile)>,
+    /// The files of messages, each with the index of its message and the text that names it.
+    attached: Vec<(usize, Marker, MediaFile)>,
     long_texts: usize,
     /// The number of each account's phone.
     phones: Vec<u64>,
@@ -141,6 +143,7 @@ impl Play<'_> {
         self.forget_cancelled_pushes();
         if self.is_finalized {
             cluster.run(FAULTS_PER_STEP_MS, self.read_everything());
+            cluster.run(FAULTS_PER_STEP_MS, self.check_attached_files());
             self.check_live(&before);
             self.note_cases(&before);
         }
@@ -267,6 +270,7 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>) -> (Run, Log) {
             is_finalized: false,
             erasure: None,
             files: Vec::new(),
+            attached: Vec::new(),
             long_texts: 0,
             phones: Vec::new(),
             live: BTreeMap::new(),

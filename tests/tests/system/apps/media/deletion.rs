@@ -1,80 +1,56 @@
-//! Tests which files the Rust client deletes with a message, and what it returns if it cannot, and the
-//! deletion of a file by the backend.
+//! Tests the deletion of a file with its messages, and by the backend.
 
-use std::time::Duration;
-
-use anyhow::{Result, ensure};
-use chat_client::{
-    Client, Config, Content, Target, Token,
-    ids::{GroupId, UserId},
-    media::Upload,
-};
+use anyhow::Result;
+use chat_client::{Content, Target, ids::UserId, media::Upload};
 use chat_tests::{scratch, wait::until};
 use serde_json::Value;
 
-use super::fixture::{Store, connect, http};
+use super::fixture::{connect, http};
 use crate::apps::backend::{Api, message, one_node, text};
-
-async fn file(client: &Client, id: u64) -> Result<Content> {
-    let upload = Upload::bytes("bytes", "text/plain").id(id);
-    Ok(Content::Media(client.upload(upload).await?))
-}
-
-async fn stored(client: &Client) -> Result<Vec<u64>> {
-    let files = client.media_list(0).await?.files;
-    Ok(files.iter().map(|it| it.id).collect())
-}
+use crate::apps::disk_search::search;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deletion_right_after_an_edit_deletes_the_new_file_and_not_the_kept_one() -> Result<()> {
-    let store = Store::Folder(scratch::folder()?);
-    let node = store.node("edits", &[])?;
+async fn a_file_and_its_name_leave_the_disk_with_the_last_message_that_names_it() -> Result<()> {
+    const NAME: &str = "biopsy-4417.txt";
+    let folder = scratch::folder()?;
+    let quick = ["media.upload_timeout_s=3", "erase.deadline_s=4"];
+    let (node, api) = one_node(folder.path(), &quick);
     let ann = connect(&[&node], "ann").await?;
-    // The author's history lags only if the group's home is another shard, so several groups are tried.
-    for id in 1..=8 {
-        let group = GroupId(ann.group_create("g", vec!["bob".into()]).await?.group);
-        let (kept, new) = (file(&ann, id).await?, file(&ann, 100 + id).await?);
-        let msg_id = ann.send(Target::Group(group), kept).await?.await?.msg_id;
-        ensure!(ann.message_files(group.into(), msg_id).await?.len() == 1);
-        (ann.edit_keeping_files(group.into(), msg_id, new, &[])).await?;
-        ann.delete_for_everyone(group.into(), msg_id).await?;
+    let file = ann
+        .upload(Upload::bytes("bytes", "text/plain").name(NAME))
+        .await?;
+    let mut ids = Vec::new();
+    for name in ["ben", "cat"] {
+        let pending = ann.send(Target::name(name), Content::Media(file.clone()));
+        ids.push(pending.await?.await?.msg_id);
     }
-    let left = stored(&ann).await?;
-    ensure!(left.iter().copied().eq(1..=8), "{left:?}");
-    Ok(())
-}
+    let ben = UserId::of("default", "ben");
+    ann.delete_for_everyone(ben.into(), ids[0]).await?;
+    until("the author has the deletion", || {
+        api.get("/users/ann/conversations/user:ben/messages")["items"][0]["deleted"] == true
+    });
+    assert_eq!(http("GET", &file.url, "", b"")?.status, 302);
+    // A purge round flushes the name into a segment, and removes only the message's copy of it.
+    let marker = api.post("/messages", message("ann", "dan", "first-round"));
+    let marker = format!(
+        "/users/dan/conversations/user:ann/messages/{}",
+        text(&marker["id"])
+    );
+    api.ok("DELETE", &marker, Value::Null);
+    until("a round has ended", || {
+        search(node.data(), ["first-round"])[0].is_empty()
+    });
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_edit_and_a_deletion_succeed_although_their_files_cannot_be_deleted() -> Result<()> {
-    let store = Store::Folder(scratch::folder()?);
-    let limits = [
-        "limits.sends_per_second=1",
-        "limits.sends_burst=12",
-        "limits.user_devices=20",
-    ];
-    let node = store.node("limited", &limits)?;
-    let device = async |number| {
-        let mut config = Config::new(node.websocket().parse()?, Token::dev("ann"), number);
-        config.request_timeout = Duration::from_secs(3);
-        anyhow::Ok(Client::connect(config).await?.0)
-    };
-    // One request to this group overdraws a device's rate limit for longer than the next request waits.
-    let members: Vec<_> = (0..400).map(|at| format!("u{at}")).collect();
-    let owner = connect(&[&node], "owner").await?;
-    let members = [members, vec!["ann".into()]].concat();
-    let group = GroupId(owner.group_create("g", members).await?.group);
-    let mut sent = Vec::new();
-    for id in [1, 2] {
-        let ann = device(id).await?;
-        let pending = ann.send(Target::Group(group), file(&ann, id).await?);
-        sent.push(pending.await?.await?.msg_id);
-    }
-    let (editor, deleter) = (device(3).await?, device(4).await?);
-    tokio::try_join!(
-        editor.edit(group.into(), sent[0], Content::text("text"), &[]),
-        deleter.delete_for_everyone(group.into(), sent[1]),
-    )?;
-    ensure!(stored(&device(5).await?).await? == [1, 2]);
+    let last = format!("/users/cat/conversations/user:ann/messages/{}", ids[1]);
+    api.ok("DELETE", &last, Value::Null);
+    until("the URL is dead", || {
+        http("GET", &file.url, "", b"").unwrap().status == 404
+    });
+    assert_eq!(ann.media_list(0).await?.files, []);
+    until("the name is gone", || {
+        search(node.data(), [NAME])[0].is_empty()
+    });
+    assert_eq!(ann.media_list(0).await?.used_bytes, 0);
     Ok(())
 }
 

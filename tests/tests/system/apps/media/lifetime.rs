@@ -64,12 +64,10 @@ fn the_files_of_a_deleted_group_leave_the_store_unless_something_else_uses_them(
         bob.send(&group, media(&sticker));
         ann.send(&group, media(&sticker));
         api.ok("DELETE", &format!("/groups/{}", text(&group)), Value::Null);
-        gone.extend([sent, thumbnail, second, foreign]);
-        kept.extend(
-            [shared, picture, sticker, passed_on]
-                .into_iter()
-                .chain(logos),
-        );
+        gone.extend([sent, thumbnail, second]);
+        // The second round replaces the pictures of the first.
+        if channel { &mut kept } else { &mut gone }.extend([picture, foreign]);
+        kept.extend([shared, sticker, passed_on].into_iter().chain(logos));
     }
     until("the files are gone", || {
         ann.must("mediaList", json!({}))["usedBytes"] == "64"

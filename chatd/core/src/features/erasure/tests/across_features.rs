@@ -3,6 +3,7 @@
 
 mod deletion;
 mod erasure;
+mod files;
 mod lasting;
 mod moderation;
 mod rare;
@@ -109,7 +110,10 @@ impl Shards {
     pub(super) fn expire(&self, home: InboxKey) {
         let (shard, mut world) = (self.home(home), self.world());
         let expire = Expire {
-            number: 1,
+            number: rows::progress::progress(&world.stores[&shard])
+                .unwrap()
+                .number
+                + 1,
             through: world.stores[&shard].applied(),
             ids_before_ms: 0,
         };

@@ -1,7 +1,7 @@
-//! Ends the life of a file with that of its messages.
+//! Keeps a file for the messages that have no references: those of feature level 6, and an encrypted one whose client has
+//! declared only its conversation, in the upload. The file's row has the time of the last such message, and its group.
 //!
-//! A file's life is bound once its own user sends it, or declares its conversation in the upload. Nobody else can bind
-//! it, because anybody may know its URL. The daemon's sweep withdraws the files whose last use has expired.
+//! A file's life is bound once its own user sends or declares it. Nobody else can bind it, because anybody may know its URL.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,8 @@ pub(crate) fn bind(shard: &View<'_>, used: &FileUse, changes: &mut Changes) -> S
         return Ok(());
     };
     let group = group_of(used.conversation);
-    update(&old, changes, |file| {
+    update(shard, &old, changes, |file| {
+        file.is_counted = false;
         // Another user's message can only lengthen the life of a file.
         if used.used_ms == 0 || used.is_by_other && file.used_ms == 0 {
             (file.may_expire, file.used_ms, file.group) = (false, 0, 0);
@@ -115,7 +116,7 @@ pub(crate) fn release(
         if let Some(old) = shard.load::<MediaFile>(&removal.file_key())?
             && old.used_ms <= MsgId(through).unix_ms()
         {
-            update(&old, changes, |it| it.used_ms = ENDED_MS);
+            update(shard, &old, changes, |it| it.used_ms = ENDED_MS);
             left -= 1;
         }
         if left == 0 {

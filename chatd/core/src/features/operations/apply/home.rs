@@ -16,7 +16,7 @@ use crate::access::{
     ChangeMessage, GroupAccess, Home, Operate, Permit, authorize, no_such_message,
 };
 use crate::features::groups::apply::{reconcile, shards};
-use crate::features::{groups, permissions};
+use crate::features::{groups, media, permissions};
 use crate::schema::command::operations::{Operation, OperationCopy};
 use crate::schema::command::outbox::Effect;
 use crate::schema::rows::action::Verb;
@@ -273,6 +273,9 @@ fn delete_expired(
         .members
         .saturating_add(u32::try_from(former.len()).unwrap_or(u32::MAX));
     fan_out(shard, &access.row, &copy, former, changes)?;
+    if shard.context.rules.counts_file_references() {
+        media::apply::uses::delete_expired(shard, &target, author, changes)?;
+    }
     Ok(committed)
 }
 

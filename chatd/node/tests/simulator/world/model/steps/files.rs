@@ -1,11 +1,16 @@
 //! The steps that upload and remove files. Only the rows of a file are simulated, and not its bytes.
 
+use chat_proto::media::PATH;
 use chatd_core::features::erasure::procedure::Cluster as _;
 use chatd_core::rpc::service::{Call, Query, Reply, media::MediaQuery};
-use chatd_core::schema::command::media::{ENDED_MS, MediaReservation, MediaStep};
+use chatd_core::schema::command::file_references::SweepFiles;
+use chatd_core::schema::command::media::{MediaReservation, MediaStep};
 use chatd_core::schema::rows::policy::Right;
 
 use super::{super::reference::Secret, *};
+
+/// The files of messages follow all others in their user's list.
+const FIRST_ATTACHED_ID: u64 = 1_000;
 
 impl Play<'_> {
     pub(super) async fn change_files(&mut self) -> Option<()> {
@@ -58,22 +63,109 @@ impl Play<'_> {
         self.files.push((who, name, file));
     }
 
-    /// Removes the files that have ended, as the daemon does. They must be exactly those of this deleted group.
+    /// Names a new file in a message that has a file or is encrypted. The file has no name, so it holds no secret.
+    pub(super) async fn attach(&self, who: Who, send: &mut Body) -> Option<MediaFile> {
+        let Body::Send(send) = send else { return None };
+        let file = MediaFile {
+            user: self.model.accounts[who].id,
+            id: FIRST_ATTACHED_ID + self.model.step as u64,
+            secret: self.cluster.id(),
+            ..MediaFile::default()
+        };
+        let url = format!("{PATH}{}", file.address());
+        match send.content.as_mut()?.kind.as_mut()? {
+            frame::content::Kind::Media(media) => media.url = url,
+            frame::content::Kind::Encrypted(_) => {
+                let (files, replaces) = (vec![url], 0);
+                send.declaration = Some(Box::new(frame::Declaration { files, replaces }));
+            }
+            _ => return None,
+        }
+        let steps = [
+            MediaStep::Create(MediaReservation::default()),
+            MediaStep::Finish(()),
+        ];
+        // The app's policy may forbid uploads.
+        self.cluster.change_file(&file, steps).await.ok()?;
+        Some(file)
+    }
+
+    /// Checks that a file exists while somebody can read its message, and has ended once nobody can.
+    pub(in super::super) async fn check_attached_files(&self) {
+        let check = async || {
+            self.sweep().await;
+            for (at, text, file) in &self.attached {
+                let (model, message) = (&self.model, &self.model.messages[*at]);
+                let (user, id) = (file.user, file.id);
+                let read = Call::Read(Query::Media(MediaQuery::File { user, id }));
+                let row = self.cluster.media(user, read).await.unwrap().pop();
+                let is_named = message.latest.as_ref().is_some_and(|it| it.text == *text);
+                let is_shown = is_named && model.active().any(|it| message.is_shown(it));
+                assert!(
+                    !is_shown || !model.is_active(message.author) || row.is_some(),
+                    "model: m{at} has lost its file"
+                );
+                // The erasure of a recipient ends its references only when it is finished.
+                if !is_named && self.erasure.is_none() && row.is_some_and(|it| it.references > 0) {
+                    return Err(format!("model: the file of m{at} outlives it"));
+                }
+            }
+            Ok(())
+        };
+        if !self.attached.is_empty() {
+            self.cluster.until(200, check).await;
+        }
+    }
+
+    /// Withdraws and removes the files that nothing names, as the daemon does, and returns them.
+    async fn sweep(&self) -> Vec<MediaFile> {
+        let (cluster, mut removed) = (self.cluster, Vec::new());
+        let sweep_shard = async |shard, drained_at| loop {
+            let sweep = SweepFiles {
+                expired_ms: 0,
+                drained_at,
+            };
+            match cluster.service(shard, Call::SweepFiles(sweep)).await {
+                Ok(Reply::Swept(it)) if it.has_changed => {}
+                Ok(Reply::Swept(it)) => return it.position,
+                other => panic!("model: shard {shard} answers the sweep with {other:?}"),
+            }
+        };
+        for shard in cluster.shards() {
+            let peek = Call::Peek(Query::NeedsSweep { expired_ms: 0 });
+            if cluster.service(shard, peek).await == Ok(Reply::Count(1)) {
+                let position = sweep_shard(shard, 0).await;
+                cluster.settle().await;
+                sweep_shard(shard, position).await;
+            }
+            let due = Call::Read(Query::Media(MediaQuery::Due));
+            let Ok(Reply::Media(rows)) = cluster.service(shard, due).await else {
+                panic!("model: shard {shard} lists no files");
+            };
+            for file in rows.files {
+                cluster
+                    .change_file(&file, [MediaStep::Forget(())])
+                    .await
+                    .unwrap();
+                removed.push(file);
+            }
+        }
+        removed
+    }
+
+    /// Sweeps until the files that were declared for a deleted group are gone. No other such file may end.
     pub(super) async fn sweep_files(&mut self, group: u64) {
         let (model, cluster) = (&self.model, self.cluster);
         let of_group = || self.files.iter().filter(|it| it.2.group == group);
         let sweep = async || {
-            for shard in cluster.shards() {
-                let ended = Call::Read(Query::Media(MediaQuery::UsedUntil(ENDED_MS)));
-                let Ok(Reply::Media(rows)) = cluster.service(shard, ended).await else {
-                    panic!("model: shard {shard} lists no files");
-                };
-                for file in rows.files {
-                    let is_due = of_group().any(|it| it.2.secret == file.secret);
-                    assert!(is_due, "model: the file {} ends too early", file.name);
-                    let steps = [MediaStep::WithdrawUnused(ENDED_MS), MediaStep::Forget(())];
-                    cluster.change_file(&file, steps).await.unwrap();
-                }
+            for file in self
+                .sweep()
+                .await
+                .iter()
+                .filter(|it| it.id < FIRST_ATTACHED_ID)
+            {
+                let is_due = of_group().any(|it| it.2.secret == file.secret);
+                assert!(is_due, "model: the file {} ends too early", file.name);
             }
             for (_, name, file) in of_group().filter(|it| model.is_active(it.0)) {
                 let (user, id) = (file.user, file.id);

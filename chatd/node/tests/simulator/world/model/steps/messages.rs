@@ -119,6 +119,10 @@ impl Play<'_> {
             thread: root.map_or(0, |it| self.model.messages[it].id),
             ..frame::Send::default()
         });
+        let file = match self.has_extras() {
+            true => self.attach(from, &mut send).await,
+            false => None,
+        };
         let by_api = epoch == 0 && self.chance.permille(200);
         self.note(format!(
             "u{from} sends m{at} {marker} to {place:?}, by the server API: {by_api}"
@@ -139,6 +143,7 @@ impl Play<'_> {
         if let Some(Body::Sent(sent)) = answer {
             self.note(format!("  m{at} has the id {}", sent.msg_id));
             self.model.secrets.insert(marker, Secret::Text(at));
+            self.attached.extend(file.map(|it| (at, marker, it)));
             self.model.note_send(from, place, by_api);
             self.model.send(sent.msg_id, from, place, marker, None);
             if let Some(root) = root {
