@@ -98,7 +98,7 @@ impl Life {
         self.content.decrypt(&self.site)?;
         self.content.check_new_writes(&self.site.access())?;
         self.complete_an_erasure()?;
-        self.content.check(&self.site.access())
+        self.content.check_with_store(&self.site)
     }
 }
 
@@ -127,5 +127,5 @@ fn no_procedure_changes_what_users_read() -> Result<()> {
     // The lowest age limit is a minute, so it comes last, when messages are old enough without a wait.
     println!("{:>4} s: the age limit", start.elapsed().as_secs());
     life.lower_retention_age()?;
-    life.content.check(&life.site.access())
+    life.content.check_with_store(&life.site)
 }

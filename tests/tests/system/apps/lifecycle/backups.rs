@@ -31,6 +31,7 @@ impl Life {
         )?;
         self.content
             .check(&self.site.access_to(&node, REHEARSAL_SLOT))
+            .map(drop)
     }
 
     /// The hash of every backup object and media file. The owner keeps renewing its leases.

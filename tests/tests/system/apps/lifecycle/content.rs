@@ -8,6 +8,7 @@
 //! | `live` | New files and messages, also encrypted ones, with a webhook that works. |
 
 mod expiry;
+mod files;
 mod secrets;
 
 use std::{
@@ -29,6 +30,7 @@ use rand::{
 };
 use serde_json::{Value, json};
 
+use self::files::SentFile;
 use self::secrets::Secrets;
 use super::site::{Access, Site};
 use crate::apps::backend::{Endpoint, Received, text};
@@ -58,8 +60,9 @@ pub(super) struct Content {
     answers: BTreeMap<String, Answer>,
     /// The apps whose messages may have expired, and with them their file.
     expired_apps: BTreeSet<String>,
-    /// The content of each file, by its URL.
+    /// The content of each file that was never sent, by its URL.
     files: BTreeMap<String, String>,
+    sent_files: Vec<SentFile>,
     channel: String,
     /// The texts in the channel, oldest first.
     posts: Vec<String>,
@@ -125,6 +128,7 @@ impl Content {
             answers: BTreeMap::new(),
             expired_apps: BTreeSet::new(),
             files: BTreeMap::new(),
+            sent_files: Vec::new(),
             channel: text(&site.run(&format!("POST /busy/groups {channel}"))?[0]["id"]).into(),
             posts: Vec::new(),
             post_times: Vec::new(),
@@ -195,7 +199,7 @@ impl Content {
         })?;
         cluster::quiesce(site.nodes.values())?;
         let files = site.run(&format!("--as alice@{app} media list"))?;
-        self.files.insert(text(&files[0]["url"]).into(), app.into());
+        (self.sent_files).push(SentFile::reported(app, text(&files[0]["url"])));
         for query in lines(QUERIES, app) {
             let (app, lines) = (app.to_owned(), answer(&site.access(), &query)?);
             self.answers.insert(query, Answer { app, began, lines });
@@ -268,6 +272,7 @@ impl Content {
     pub(super) fn check_new_writes(&mut self, access: &Access<'_>) -> Result<()> {
         let word = format!("upload-{}.", self.uploads);
         self.upload(access, &format!("user{}@live", self.uploads), &word)?;
+        self.send_and_delete_files(access)?;
         let (began, mut attempt) = (std::time::Instant::now(), 0);
         // Only a webhook shows that a node has followed a new secret.
         loop {
@@ -291,8 +296,8 @@ impl Content {
         received.find(|it| it.json().to_string().contains(word))
     }
 
-    /// Reads everything, and fails at the first difference.
-    pub(super) fn check(&self, access: &Access<'_>) -> Result<()> {
+    /// Reads everything, and fails at the first difference. Returns the addresses of the files that must be stored.
+    pub(super) fn check(&self, access: &Access<'_>) -> Result<BTreeSet<String>> {
         self.secrets.log_in(access)?;
         let posts = self.read_posts(access)?;
         ensure!(
@@ -301,13 +306,7 @@ impl Content {
             posts.len(),
             self.posts.len()
         );
-        for (url, content) in &self.files {
-            ensure!(
-                access.download(url)?.as_ref() == Some(content),
-                "the file {content:?} is lost"
-            );
-        }
-        self.check_reported_files(access)?;
+        let stored = self.check_files(access)?;
         for (query, Answer { app, lines, .. }) in &self.answers {
             let mut found = answer(access, query)?;
             if self.expired_apps.contains(app) {
@@ -342,6 +341,6 @@ impl Content {
                 && access.download(&guest.file_url)?.is_none();
             ensure!(is_gone, "{} is back after an erasure", guest.name);
         }
-        Ok(())
+        Ok(stored)
     }
 }

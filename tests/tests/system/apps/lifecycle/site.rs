@@ -107,6 +107,8 @@ impl Site {
             &format!("backup.media={}", self.backs_up_media),
             "backup.lease_s=5",
             "erase.deadline_s=4",
+            // Files are swept as often as uploads time out.
+            "media.upload_timeout_s=6",
             "shards.flush_bytes=131072",
             "scrub.bytes_per_second=0",
             "audit.events_per_second=1",

@@ -1,7 +1,6 @@
 //! Bounds what retention has deleted. Whatever is left must stay from then on.
 
-use anyhow::{Context as _, Result, ensure};
-use chat_tests::wait::{SHORT_TIMEOUT, poll};
+use anyhow::{Result, ensure};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -30,7 +29,7 @@ fn lasting(lines: &[Value]) -> impl Iterator<Item = &Value> {
     })
 }
 
-/// Removes an app's file from an answer. The sweep deletes the file of an expired message at a time of its own.
+/// Removes an app's file from an answer. `check_files` decides whether it must exist.
 pub(super) fn remove_file(query: &str, lines: &mut Vec<Value>) {
     lines.retain(|it| !query.contains(" media ") && it["type"] != "file");
     let reports = lines.iter_mut().filter(|it| it.get("reporter").is_some());
@@ -40,22 +39,6 @@ pub(super) fn remove_file(query: &str, lines: &mut Vec<Value>) {
 }
 
 impl Content {
-    /// A report keeps its file after the message has expired.
-    pub(super) fn check_reported_files(&self, access: &Access<'_>) -> Result<()> {
-        for app in &self.expired_apps {
-            // The URL changes when the sweep deletes the file for its user.
-            poll(SHORT_TIMEOUT, || {
-                let reports = access.run(&format!("reports list --app {app}"))?;
-                let mut urls = reports.iter().map(|it| &it["content"]["media"]["url"]);
-                let url = urls.find_map(Value::as_str).context("a reported file")?;
-                let content = access.download(url)?;
-                ensure!(content.as_ref() == Some(app), "{url} is lost");
-                Ok(())
-            })?;
-        }
-        Ok(())
-    }
-
     /// Only the channel's shard exceeds its share, so nothing may be lost that is newer than a remaining post.
     pub(crate) fn accept_expiry_by_size(
         &mut self,
@@ -98,7 +81,6 @@ impl Content {
                 continue;
             }
             self.expired_apps.insert(app.clone());
-            self.files.retain(|_, content| content != app);
             remove_file(query, lines);
             if EXPIRING.iter().any(|word| query.contains(word)) {
                 let mut found = answer(access, query)?;
