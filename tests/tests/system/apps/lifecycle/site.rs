@@ -237,7 +237,7 @@ impl Access<'_> {
             response.status,
             response.text()
         );
-        Ok(serde_json::from_slice(&response.body)?)
+        Ok(json_lines(&response.text())?.pop().unwrap_or_default())
     }
 
     /// The content of the file with this URL, or `None` if it does not exist.
