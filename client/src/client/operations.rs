@@ -2,14 +2,14 @@
 //! reconnects until it is answered. Await one operation on a message before starting the next.
 
 use bytes::Bytes;
-use chat_proto::frame::Body;
+use chat_proto::frame::{Body, Edit};
 use chat_wire::{
     frame,
     ids::{ConversationId, UserId},
 };
 
 use super::requests::done;
-use crate::{Client, Content, RequestError, Target};
+use crate::{Client, Content, Extras, RequestError, Target, extras::join_content};
 
 impl Client {
     async fn operate(&self, body: impl FnOnce(Bytes) -> Body) -> Result<frame::Sent, RequestError> {
@@ -33,14 +33,22 @@ impl Client {
         content: Content,
         mentions: &[UserId],
     ) -> Result<frame::Sent, RequestError> {
-        let edit = frame::Edit {
+        // A `Content` holds neither fields nor further files, so those of the message stay where it can have them.
+        let old = self.message(conversation, msg_id).await?;
+        let mut extras = old.map_or(Extras::NONE, |it| it.extras);
+        match content {
+            Content::Media(_) => {}
+            Content::Text(_) => extras.more_files.clear(),
+            Content::Custom { .. } => extras = Extras::NONE,
+        }
+        let edit = Edit {
             op_id: Bytes::new(),
             conversation: conversation.0,
             msg_id,
-            content: Some(content.into_frame()),
+            content: Some(join_content(content.into_frame(), &extras)),
             mentions: mentions.iter().map(|user| user.0).collect(),
         };
-        (self.operate(|op_id| Body::Edit(frame::Edit { op_id, ..edit }.into()))).await
+        (self.operate(|op_id| Body::Edit(Edit { op_id, ..edit }))).await
     }
 
     /// Deletes one's own message, or as an admin any message of the group, for all who have it.

@@ -75,6 +75,29 @@ async fn fields_and_files_survive_a_restart_and_an_edit_and_go_with_their_messag
 }
 
 #[tokio::test]
+async fn an_edit_of_the_rust_client_keeps_the_fields_and_the_further_files() -> Result<()> {
+    let world = World::start()?;
+    let (ana, client) = (world.open("ana").await?, world.client("ana").await?);
+    let id = group(&ana, &[], GroupKind::Plain).await?;
+    ana.send_files(id, files(&world), "three", with_fields(FIELDS))
+        .await?;
+    flush(&ana).await?;
+    let mut view = View::of(&ana, id);
+    let message = view.find(|it| it.text == "three" && it.id > 0).await?.id;
+    let media = chat_client::frame::MediaReference {
+        url: "https://example.com/front".into(),
+        caption: "edited".into(),
+        ..Default::default()
+    };
+    let conversation = chat_client::ids::ConversationId(id);
+    let content = chat_client::Content::Media(media);
+    client.edit(conversation, message, content, &[]).await?;
+    let entry = view.find(|it| it.text == "edited").await?;
+    assert_eq!((&*entry.fields, entry.more_files.len()), (FIELDS, 2));
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_recovery_key_restores_fields_and_further_files() -> Result<()> {
     let world = World::start()?;
     let old = world.open("ana").await?;
