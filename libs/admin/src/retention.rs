@@ -127,15 +127,22 @@ fn parse_age(text: &str) -> Result<u64, String> {
     if text == OFF || text == "0" {
         return Ok(0);
     }
+    // Scripts write the minimum as `1m`.
+    if text != "1m" && quantity::may_mean_months(text) {
+        return Err(format!(
+            "the retention age {text:?} could mean minutes or months: write minutes like 6min, and \
+             months in days, like 180d"
+        ));
+    }
     // A bare number is refused, because a wrong guess at its unit would delete messages.
     let has_unit = text.ends_with(|last: char| last.is_ascii_alphabetic());
     match quantity::duration(text, Duration::from_millis(1)).filter(|_| has_unit) {
         None => Err(format!(
-            "the retention age {text:?} is not a duration: write a number with the unit s, m \
-             (minutes), h or d, such as 30d or 1h30m"
+            "the retention age {text:?} is not a duration: write a number with the unit s, min, \
+             h or d, such as 30d or 1h30m"
         )),
         Some(ms) if ms < Retention::MIN_AGE_MS => Err(format!(
-            "the retention age {text:?} is below the minimum of 1m"
+            "the retention age {text:?} is below the minimum of 1min"
         )),
         Some(ms) => Ok(ms),
     }
@@ -252,9 +259,10 @@ mod tests {
     fn a_bad_value_is_refused_with_its_cause() {
         for (age, size, cause) in [
             (Some("86400000"), None, "with the unit"),
+            (Some("6m"), None, "minutes or months"),
             (Some("-1d"), None, "not a duration"),
             (Some(""), None, "not a duration"),
-            (Some("59s"), None, "minimum of 1m"),
+            (Some("59s"), None, "minimum of 1min"),
             (None, Some("lots"), "not a size"),
             (None, Some("1e99"), "not a size"),
             (None, Some("15Mi"), "minimum of 16.0 MiB"),

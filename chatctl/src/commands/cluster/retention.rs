@@ -14,14 +14,14 @@ use crate::{
     output,
 };
 
-const WARNING: &str = "Deleted messages cannot be recovered.";
+const WARNING: &str = "The messages are deleted with their files, and cannot be recovered.";
 const PAUSED: &str = "retention is paused since a restore, and deletes nothing until you run `chatctl \
                       cluster retention --resume`";
 
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("limit").args(["age", "size", "resume"]).multiple(true))]
 pub(crate) struct RetentionOptions {
-    /// Delete messages older than this, such as 30d or 12h (at least 1m), or `off`.
+    /// Delete messages older than this, such as 30d or 12h (at least 1min), or `off`.
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     age: Option<String>,
     /// Delete the oldest messages when one replica of all shards exceeds this, such as 100Gi (at
@@ -61,6 +61,9 @@ pub(super) async fn run(global: &Global, options: RetentionOptions) -> Result<()
             .is_stricter_than(outcome.change.previous)
         {
             output::remark(&describe(&outcome));
+            if request.age.as_deref().is_some_and(|it| it.ends_with('m')) {
+                output::remark("the unit m means minutes, not months");
+            }
             confirm(options.yes, "setting or lowering a limit", WARNING)?;
             request.confirm = true;
         }
@@ -70,6 +73,9 @@ pub(super) async fn run(global: &Global, options: RetentionOptions) -> Result<()
     match global.output {
         Format::Json => output::json(&output::value(&outcome)?),
         Format::Table => output::say(&describe(&outcome)),
+    }
+    if options.dry_run && outcome.change.deleted_bytes > 0 {
+        output::remark("the files of the deleted messages would be deleted too");
     }
     if admin.retention_pause().await.is_ok_and(|it| it.paused) {
         output::remark(PAUSED);
