@@ -18,6 +18,7 @@ mod options;
 mod s3;
 mod sas;
 mod transport;
+mod versions;
 
 use std::{fmt, fs, sync::Arc, time::Duration};
 
@@ -39,6 +40,7 @@ pub use crate::{
     gcs::soft_delete::SoftDeleted,
     location::{Location, LocationError, Service},
     options::StoreOptions,
+    versions::OldVersion,
 };
 use crate::{cloud::Cloud, error::generic, options::Variables, transport::Transport};
 
