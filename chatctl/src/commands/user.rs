@@ -124,7 +124,15 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             let path = format!("/users/{}/erasures", encode(&name));
             let body = json!({"messages": messages});
             let receipt = api.call("POST", &path, Some(body)).await?;
-            follow(global, &api, receipt, wait).await
+            let is_unknown = receipt["no_account_found"] == true;
+            follow(global, &api, receipt, wait).await?;
+            if is_unknown {
+                let text = format!(
+                    "no account has the name {name:?}, so only imported messages are erased"
+                );
+                return Err(Failure::new(FAILED, text).hint("check its spelling"));
+            }
+            Ok(())
         }
         Action::Receipt { id, wait } => {
             let receipt = api.call("GET", &format!("/erasures/{id}"), None).await?;
