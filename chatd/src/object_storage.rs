@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod backup_format;
 pub(crate) mod backup_jobs;
 pub(crate) mod destination;
+pub(crate) mod folder_marker;
 pub(crate) mod media;
 pub(crate) mod media_place;
 pub(crate) mod ownership;

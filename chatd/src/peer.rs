@@ -28,7 +28,7 @@ pub(crate) use status::footprints::{Footprints, footprints};
 pub(crate) use status::purge::purge_nodes;
 pub(crate) use status::replica_segments::copies;
 pub(crate) use topology::address::register as register_address;
-pub(crate) use topology::former_members::fence as fence_former_members;
+pub(crate) use topology::former_members::{fence as fence_former_members, is_running};
 pub(crate) use topology::handle::{ChangeError, TopologyHandle};
 pub(crate) use topology::sync::TopologySync;
 pub(crate) use transport::certificate::{Certificates, Files};

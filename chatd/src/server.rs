@@ -14,15 +14,18 @@ mod apps;
 mod authentication;
 pub mod check;
 mod cluster;
+mod cluster_settings;
 mod crash_report;
 mod data;
 pub mod dev_cluster;
+mod empty_start;
 mod erasure_list;
 pub mod keys;
 mod lost_shards;
 mod memory;
 mod process;
 pub mod recovery;
+mod removal_list;
 mod restore;
 mod role;
 mod shard_startup;
@@ -46,6 +49,7 @@ use logstore::segment::MapLimits;
 use tokio_rustls::TlsAcceptor;
 
 use self::announcement::{Listening, announce};
+use self::cluster_settings::Values;
 use self::crash_report::CrashReporter;
 use self::data::Data;
 use self::process::Stop;
@@ -248,6 +252,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let backends = spawn_overload(&admin, &admission, &shared, settings);
     let addresses = Vec::from_iter(bound.iter().map(|bound| bound.address));
     let api_address = apps.api_address();
+    apps::follow_policies(settings, &admin, &shards, &backends)?;
     apps.serve(settings, &admin, &addresses, &shared, backends)?;
     let listener_parts = ListenerParts {
         bound,
@@ -282,6 +287,8 @@ fn open_data(settings: &Settings) -> Result<Data> {
     }
     let data = Data::open(&settings.data, rand::random)?;
     restore::check(settings, &data)?;
+    let shards = cluster::shard_count(settings, ClusterConfig::read(data.folder())?.as_ref())?;
+    Values::of(settings).check_shards(Values::previous(data.folder())?, shards)?;
     Ok(data)
 }
 
@@ -621,6 +628,11 @@ async fn close(settings: &Settings, node: &Node, failed: bool) {
         // The clients' last-seen times are stored with the next batch of ACKs, which a stopping shard drops.
         let batched = Duration::from_millis(settings.shards.ack_flush_ms);
         tokio::time::sleep(batched + LAST_BATCH_WITHIN).await;
+    }
+    let parts = &node.admin.parts;
+    if let Some(destination) = node.admin.backups.get().filter(|_| !failed) {
+        let caller = Caller::new(Arc::clone(&node.sessions), node.shards.clone());
+        removal_list::flush(destination, &parts.ownership, &caller).await;
     }
 }
 

@@ -22,7 +22,7 @@ use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::replication::placement::map::{SYSTEM, ShardMap};
 use chatd_core::replication::topology::Topology;
 use chatd_core::replication::topology::change::TopologyChange;
-use chatd_core::rpc::request::ToShard;
+use chatd_core::rpc::request::{Request, ToShard};
 use chatd_core::rpc::session::ToSession;
 use chatd_core::runtime::{
     ChangeOutcome, MemoryUse, ThrottledConversations, ToHost, TopologyOutcome,
@@ -38,6 +38,7 @@ use self::standby::Standby;
 use crate::base::{clock, memory_limit};
 use crate::telemetry::metrics::load_source::LoadSource;
 
+mod app_gate;
 pub(crate) mod caller;
 mod commit;
 mod corruption;
@@ -52,6 +53,7 @@ mod moves;
 mod priority;
 mod purge;
 mod readers;
+pub(crate) mod removals;
 mod scrub_positions;
 mod segments;
 mod shared;
@@ -73,6 +75,7 @@ pub struct Shards {
     map: Arc<ArcSwap<ShardMap>>,
     /// Whether a doubling may pause writes now.
     pub(crate) is_doubling: Arc<AtomicBool>,
+    pub(crate) app_gate: Arc<app_gate::AppGate>,
     pub(crate) memory: Arc<MemoryUse>,
     pub(crate) throttled: Arc<ThrottledConversations>,
     /// What the node throttles, for the diagnosis.
@@ -90,6 +93,14 @@ impl Shards {
         if self.memory.is_exhausted() && to.request.describe().req.is_some() {
             return Err(to);
         }
+        let sessions = &self.shared.sessions;
+        if let Request::Attach(attach) = &to.request
+            && let Some(refusal) = self.app_gate.refusal(&attach.identity.app, to.shard)
+        {
+            sessions.send(mailbox.session(), refusal);
+            return Ok(());
+        }
+        sessions.removals.note_request(&to.request);
         match self.shared.peers.forward(&mailbox.asked, to) {
             Forwarded::Local(to) => return self.submit_here(to),
             Forwarded::Sent => {}

@@ -7,4 +7,5 @@ pub(crate) mod directory;
 pub(crate) mod erasure;
 pub(crate) mod files;
 pub(crate) mod ranking;
+pub(crate) mod removals;
 pub(crate) mod webhooks;

@@ -66,6 +66,9 @@ pub(crate) enum Options {
 }
 
 fn seconds(text: &str) -> Result<u64, &'static str> {
+    if chat_input::quantity::may_mean_months(text) {
+        return Err("write minutes like 6min, and months in days, like 180d");
+    }
     chat_input::quantity::duration(text, Duration::from_secs(1)).ok_or("write it like 30d or 12h")
 }
 
@@ -110,7 +113,12 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         return show(global, &job);
     }
     let job = follow(global, &admin, job).await?;
-    if job.state != BackupJobState::Failed || matches!(global.output, Format::Json) {
+    let mut missing = None;
+    if (job.state, job.kind) == (BackupJobState::Succeeded, BackupJobKind::Create) {
+        missing = missing_media(&admin.backup_report().await.unwrap_or_default());
+    }
+    let is_done = job.state != BackupJobState::Failed && missing.is_none();
+    if is_done || matches!(global.output, Format::Json) {
         show(global, &job)?;
     }
     match (job.state, job.kind) {
@@ -118,14 +126,13 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             Err(Failure::new(CHECK_FAILED, describe(&job)))
         }
         (BackupJobState::Failed, _) => Err(Failure::new(FAILED, describe(&job))),
-        (_, BackupJobKind::Create) => {
-            let report = admin.backup_report().await.unwrap_or_default();
-            if let Some(text) = missing_media(&report) {
-                output::remark(&format!("warning: {text}; {LIST_MISSING}"));
-            }
-            Ok(())
-        }
-        _ => Ok(()),
+        _ => missing.map_or(Ok(()), |text| {
+            let text = format!(
+                "backup {} is stored, but {text}",
+                output::clean(&job.backup)
+            );
+            Err(Failure::new(CHECK_FAILED, text).hint(LIST_MISSING))
+        }),
     }
 }
 
@@ -153,8 +160,8 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
     let mut notes = Vec::new();
     let role = match report.role {
         ClusterRole::Copy => Some((
-            "this cluster is a copy, so it changes nothing of its source and sends no webhooks or pushes to its receivers",
-            "if it is to replace its source, run `chatctl cluster promote`",
+            "this cluster is a copy until it is promoted: it writes no backups or files to its source's locations, and sends no webhooks or pushes to its receivers",
+            "unless this is a rehearsal, run `chatctl cluster promote`",
         )),
         ClusterRole::Successor => Some((
             "this cluster acts as a copy until its source's lease has expired",

@@ -117,7 +117,12 @@ pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
         return restored(global, &*storage);
     }
     if let Some(shard) = options.accept_loss {
-        return accept_loss(global, storage, shard, options.begin_empty);
+        accept_loss(global, storage, shard, options.begin_empty)?;
+        if shard == SYSTEM {
+            // Without this file, the node would take its directory for a disk snapshot, and start as a copy.
+            std::fs::File::create(options.data.join("REPAIRED"))?;
+        }
+        return Ok(());
     }
     if let Some(file) = &options.segment {
         return segment(global, options, &storage, file);

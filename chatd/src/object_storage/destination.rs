@@ -4,13 +4,18 @@ use std::{fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use chat_objects::{Location, Objects, StoreOptions};
+use chatd_core::base::level::{Feature, Level};
 use chatd_core::schema::rows::keys;
 
 use super::backup_format::encryption::Keys;
 use super::backup_format::manifest::LATEST;
 use super::media_place::Place;
 use super::repository::Repository;
-use crate::settings::{Loss, RestoreMode, Settings};
+use crate::settings::{Loss, Settings};
+use crate::shards::caller::Caller;
+
+/// The feature level from which every node includes the media files without `backup.media`.
+const MEDIA_BY_DEFAULT: Level = Level(7);
 
 /// Where a node writes backups, with its pace and the default policy of expiry.
 #[derive(Clone)]
@@ -24,8 +29,10 @@ pub(crate) struct Destination {
     pub(super) keys_file: Option<PathBuf>,
     pub(crate) max_age_s: u64,
     pub(crate) verify_interval_s: u64,
-    /// The media files, if backups include them.
+    /// The media files, unless `backup.media` is false.
     pub(super) media: Option<Place>,
+    /// Whether `backup.media` is true. Without the setting, the files wait until all nodes have that default.
+    pub(super) requires_media: bool,
 }
 
 /// The backup from which a new cluster starts.
@@ -37,7 +44,7 @@ pub(crate) struct Source {
     /// An ID, or `latest`.
     pub(crate) backup: String,
     pub(crate) is_optional: bool,
-    /// Whether a location without backups is no error. A copy needs a backup, or else it would start as an owner.
+    /// Whether a location without backups is no error.
     pub(super) may_start_empty: bool,
     pub(crate) accepted_loss: Vec<Loss>,
 }
@@ -87,11 +94,11 @@ impl Destination {
             keys_file: backup.encryption_keys_file.clone(),
             max_age_s: backup.max_age_s,
             verify_interval_s: backup.verify_interval_s,
-            media: if backup.media {
-                Place::configured(settings, false)?
-            } else {
-                None
+            media: match backup.media {
+                Some(false) => None,
+                _ => Place::configured(settings, false)?,
             },
+            requires_media: backup.media == Some(true),
         }))
     }
 
@@ -128,6 +135,17 @@ impl Destination {
         bucket.map_or(Ok(()), |it| it.open().map(drop))
     }
 
+    /// The media files, if a new backup includes them.
+    pub(super) fn included_media(&self, caller: &Caller) -> Option<&Place> {
+        let peers = caller.shards.peers();
+        let level = peers.level();
+        let is_default = level >= MEDIA_BY_DEFAULT
+            || level.has(Feature::Privacy) && peers.others().next().is_none();
+        self.media
+            .as_ref()
+            .filter(|_| self.requires_media || is_default)
+    }
+
     /// The number by which a job records this location.
     pub(crate) fn digest(&self) -> u64 {
         let url = self.location.to_string();
@@ -159,9 +177,7 @@ impl Source {
                 gcs_endpoint: restore.gcs_endpoint.or(of_backups.gcs_endpoint),
                 ..StoreOptions::default()
             },
-            may_start_empty: restore.optional
-                && restore.backup == LATEST
-                && restore.mode != RestoreMode::Copy,
+            may_start_empty: restore.optional && restore.backup == LATEST,
             backup: restore.backup,
             is_optional: restore.optional,
             accepted_loss: restore.accept_loss,

@@ -3,12 +3,15 @@
 use anyhow::{Context as _, Result};
 use chat_objects::{Location, Objects, StoreOptions};
 
+use super::folder_marker;
 use crate::settings::Settings;
 
 /// The storage that the `media` settings name.
 #[derive(Clone)]
 pub(crate) struct Place {
     pub(crate) location: Location,
+    /// Whether `media.url` names the place. The folder in the data directory has no marker.
+    pub(super) has_url: bool,
     options: StoreOptions,
 }
 
@@ -30,12 +33,24 @@ impl Place {
             None => Location::Folder(settings.data.join("media")),
         };
         let options = options(settings);
-        Ok(Some(Self { location, options }))
+        Ok(Some(Self {
+            location,
+            has_url: settings.media.url.is_some(),
+            options,
+        }))
     }
 
     /// Opens the storage as plain objects, for a backup or a restore.
     pub(crate) fn open(&self) -> Result<Objects> {
         Objects::open(&self.location, &self.options).context("media.url")
+    }
+
+    /// Like [`Self::open`], but refuses a folder that is not mounted.
+    pub(crate) fn open_mounted(&self) -> Result<Objects> {
+        if let (Location::Folder(folder), true) = (&self.location, self.has_url) {
+            folder_marker::check(folder).context("media.url")?;
+        }
+        self.open()
     }
 }
 

@@ -28,7 +28,7 @@ use super::backup_jobs;
 use super::destination::{Destination, Source};
 use super::media_place::Place;
 use crate::base::private_dir::PrivateDir;
-use crate::settings::{RestoreMode, Settings};
+use crate::settings::Settings;
 use crate::shards::caller::{Caller, unexpected};
 
 /// The file with this node's decision, until shard 0 has one. That needs feature level 6.
@@ -36,8 +36,8 @@ const FILE: &str = "PROVENANCE";
 const FILE_BYTES: u64 = 4_096;
 
 /// The reason why a restored copy runs no backup job.
-pub(crate) const READ_ONLY: &str = "this cluster is a copy, and `backup.url` belongs to another cluster: give it an \
-    empty location of its own, or if it replaces its source, run `chatctl cluster promote`";
+pub(crate) const READ_ONLY: &str = "this cluster is a copy, and `backup.url` belongs to another cluster: if it \
+    replaces its source, run `chatctl cluster promote`, and otherwise give it an empty location of its own";
 
 /// A cluster's identity and role.
 pub(crate) struct Standing {
@@ -82,7 +82,6 @@ pub(crate) struct Neighbours {
 
 /// What one node knows of its cluster's role and locations.
 pub(crate) struct Ownership {
-    pub mode: RestoreMode,
     pub backups: Option<Location>,
     /// The media location, or `None` for the folder in a standalone node's data directory, which nobody shares.
     pub media: Option<Location>,
@@ -108,7 +107,6 @@ impl Ownership {
         let uncommitted = uncommitted
             .with_context(|| format!("{} is corrupt", folder.path().join(FILE).display()))?;
         Ok(Self {
-            mode: settings.restore.mode,
             backups: Destination::of(settings)?
                 .map(|it| Location::new("backup.url", lease_s, move || it.objects())),
             media: Place::configured(settings, true)?

@@ -8,10 +8,12 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed2551
 use chat_net::trust::Verifier;
 use chatd_core::base::address::Policy;
 use chatd_core::session::{AppRateLimiter, WebPushSettings};
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
+use super::cluster_settings::Values;
 use crate::base::key_file::private_key;
+use crate::base::private_dir::PrivateDir;
 use crate::base::tls::{self, Certificate, Files};
 use crate::edge::auth::issuer::Issuer;
 use crate::edge::listeners;
@@ -20,6 +22,7 @@ use crate::http::admin::port;
 use crate::http::admin::state::Admin;
 use crate::http::api::{self, Api};
 use crate::settings::Settings;
+use crate::shards::Shards;
 use crate::shards::caller::Caller;
 use crate::shards::caller::backends::Backends;
 use crate::telemetry::metrics::Metrics;
@@ -33,6 +36,8 @@ use crate::workers::webhooks::web_push::Vapid;
 use crate::workers::webhooks::{Dispatcher, Notifier, Webhooks};
 
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a start waits for a changed cluster setting, which may need a quorum that is missing.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(10);
 const PUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the `api`, `webhooks` and `push` settings name, loaded.
@@ -224,7 +229,6 @@ impl Apps {
             "directory backfill",
             crate::workers::directory::backfill(caller.clone()),
         ));
-        spawn_limits(admin, &caller, &backends);
         let eraser = Eraser {
             caller: caller.clone(),
             membership: admin.membership().cloned(),
@@ -279,19 +283,40 @@ impl Apps {
             head_bytes,
             Arc::clone(metrics),
         );
-        tokio::spawn(watchdog.task("server API", port));
+        let gate = Arc::clone(&shared.shards.app_gate);
+        tokio::spawn(watchdog.task("server API", async move {
+            gate.until_open().await;
+            port.await
+        }));
         Ok(())
     }
 }
 
-fn spawn_limits(admin: &Admin, caller: &Caller, backends: &Backends) {
+/// Applies the changed cluster settings, and then follows the apps' limits. The node serves once it has those.
+pub(super) fn follow_policies(
+    settings: &Settings,
+    admin: &Admin,
+    shards: &Shards,
+    backends: &Backends,
+) -> Result<()> {
     let (watchdog, limiter) = (&admin.parts.watchdog, &backends.limiter);
+    let caller = Caller::new(Arc::clone(&admin.parts.sessions), shards.clone());
+    shards.app_gate.install(Arc::clone(limiter));
+    let data = PrivateDir::open(&settings.data)?;
+    let previous = Values::previous(&data)?;
+    let membership = admin.membership().cloned();
+    let applied = Values::of(settings).apply(previous, data, membership, caller.clone());
+    let applied = tokio::spawn(applied);
     let limits = apps::follow_limits(caller.clone(), Arc::clone(limiter));
-    tokio::spawn(watchdog.task("app limits", limits));
+    tokio::spawn(watchdog.task("app limits", async move {
+        drop(timeout(SETTINGS_TIMEOUT, applied).await);
+        limits.await;
+    }));
     let usage = apps::watch_usage(
         caller.clone(),
         Arc::clone(limiter),
         Arc::clone(&admin.parts.metrics),
     );
     tokio::spawn(watchdog.task("app usage", usage));
+    Ok(())
 }

@@ -5,7 +5,7 @@ mod growth;
 mod local_media;
 mod split_limits;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, bail};
 use chat_node::{
@@ -150,7 +150,12 @@ pub(super) async fn enter(
 
 /// Whether the storage engine has used the data directory.
 pub(super) fn has_log(data: &Data) -> bool {
-    data.path().join(LOG).exists()
+    is_used(data.path())
+}
+
+/// Like [`has_log`], for a directory that is not open.
+pub(super) fn is_used(data: &Path) -> bool {
+    data.join(LOG).exists()
 }
 
 /// Whether the data directory records that its node was removed from the cluster.

@@ -13,9 +13,9 @@ use tokio::time::sleep;
 
 use super::cluster;
 use super::data::Data;
-use super::snapshot::ERASURES_DUE;
+use super::snapshot::{ERASURES_DUE, REPAIRED};
 use crate::base::clock;
-use crate::peer::ClusterConfig;
+use crate::peer::{self, Certificates, ClusterConfig};
 use crate::settings::Settings;
 use crate::shards::caller::Caller;
 use crate::shards::erasures;
@@ -88,10 +88,37 @@ pub fn run(settings: &Settings, is_confirmed: bool, out: &mut impl Write) -> Res
     }
 
     let alone = record.with_topology(Arc::new(recovery.topology.clone()));
+    check_others_stopped(settings, &data, &record)?;
+    data.folder().replace(REPAIRED, &[])?;
     alone.write(data.folder())?;
     survivor.commit(&recovery).with_context(failed)?;
     let done = "Done. Start the node without --force-new-cluster, and then add nodes with `chatctl cluster add --replication 3`.";
     Ok(writeln!(out, "{done}")?)
+}
+
+/// Refuses while another member answers, because the recovered node would remove it from a cluster that may be healthy.
+fn check_others_stopped(settings: &Settings, data: &Data, record: &ClusterConfig) -> Result<()> {
+    let certificates = match record.credentials(data.folder(), data.node)? {
+        Some(fixed) => Certificates::fixed(fixed)?,
+        None => Certificates::load(cluster::files(settings)?)?,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    for other in record
+        .topology()
+        .members
+        .iter()
+        .filter(|it| it.id() != data.node.0)
+    {
+        let (node, address) = (other.id(), &other.node.peer_address);
+        ensure!(
+            !runtime.block_on(peer::is_running(&certificates, address, node)),
+            "nothing was changed, because the member {node:016x} still runs at {address}: stop it, unless its \
+             cluster needs no recovery"
+        );
+    }
+    Ok(())
 }
 
 /// Applies the unfinished erasures again at the first start after a recovery, before any client is served.

@@ -9,15 +9,17 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_proto::ids::mix64;
 use chatd_core::base::level::{Feature, Level};
-use chatd_core::schema::command::backup::{Provenance, Role};
+use chatd_core::schema::command::backup::Provenance;
 use chatd_core::schema::settings::Bootstrap;
 use serde::{Deserialize, Serialize};
 
 use super::data::Data;
-use super::{cluster, erasure_list, lost_shards, role};
+use super::{cluster, erasure_list, lost_shards, removal_list, role, upgrade_check};
+use crate::base::clock;
 use crate::object_storage::backup::download::Download;
 use crate::object_storage::backup::media::rows::Rows;
 use crate::object_storage::backup_format::manifest::LATEST;
+use crate::object_storage::backup_jobs;
 use crate::object_storage::destination::Source;
 use crate::object_storage::media_place::Place;
 use crate::object_storage::ownership::lease::Holder;
@@ -102,11 +104,6 @@ impl Progress {
     }
 }
 
-/// Whether this node has restored a backup.
-pub(super) fn is_done(data: &Data) -> Result<bool> {
-    Ok(Progress::read(data)?.is_some_and(|it| it.stage == Stage::Done))
-}
-
 /// Refuses a restore over existing data, unless it is optional. It changes no directory that has any.
 pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
     let Some(source) = Source::of(settings)? else {
@@ -188,6 +185,7 @@ pub(super) async fn download(
             Some(chosen) => chosen,
             None => Download::find(&source(settings, &progress.backup)?, &progress.backup).await?,
         };
+        check_settings(settings, &download, record.is_some())?;
         data.level.raise(Level(download.manifest.level)).await?;
         if settings
             .restore
@@ -219,8 +217,10 @@ pub(super) async fn download(
             pauses_retention,
             &progress.lost,
         );
-        let (damaged, mut standing) =
-            tokio::try_join!(shards, decide_role(&download, holder, ownership))?;
+        let (damaged, mut standing) = tokio::try_join!(
+            shards,
+            decide_role(settings.restore.mode, &download, holder, ownership)
+        )?;
 
         if let Some(membership) = membership {
             progress.agree_on_loss(&damaged, data, membership).await?;
@@ -249,27 +249,33 @@ pub(super) async fn download(
     progress.write(data, Stage::Erasing)
 }
 
-/// Decides whether the new cluster is a copy. If it was one before an interruption, it stays one.
+/// Refuses settings with which the new cluster would not serve all that the backup holds.
+fn check_settings(settings: &Settings, download: &Download, is_cluster: bool) -> Result<()> {
+    let needed = upgrade_check::needed_settings(settings, Level(download.manifest.level));
+    ensure!(
+        needed.is_empty(),
+        "an older version has made it, and {}",
+        needed.join("; ")
+    );
+    let lacks_storage = is_cluster && settings.media.enabled && settings.media.url.is_none();
+    ensure!(
+        !lacks_storage || download.manifest.media_bytes() == 0,
+        "it has media files, which a cluster stores only in `media.url`: set that, or `media.enabled: false` to go \
+         on without them"
+    );
+    Ok(())
+}
+
+/// Decides whether the new cluster is a copy.
 async fn decide_role(
+    mode: RestoreMode,
     download: &Download,
     holder: Holder,
     ownership: &Ownership,
 ) -> Result<Standing> {
     let (manifest, source) = (&download.manifest, download.cluster);
     let source_has_leases = Level(manifest.level).has(Feature::Ownership);
-    let inherited = if manifest.is_of_copy {
-        Role::Copy
-    } else {
-        Role::Owner
-    };
-    let role = match ownership.uncommitted().map(|it| it.role()) {
-        Some(Role::Copy) if ownership.mode == RestoreMode::Auto => Role::Copy,
-        _ => {
-            ownership
-                .decide(&holder, source, source_has_leases, inherited)
-                .await?
-        }
-    };
+    let role = ownership.decide(mode, &holder, source).await?;
     let provenance = Provenance {
         generation: holder.generation,
         role: role.into(),
@@ -297,7 +303,7 @@ fn standalone(cluster: u64, shards: u16) -> Bootstrap {
     }
 }
 
-/// Applies the later erasures and records the role once the shards run, and before any client is served.
+/// Applies the later removals and erasures, and records the role once the shards run, and before any client is served.
 pub(super) async fn finish(
     settings: &Settings,
     data: &Data,
@@ -309,6 +315,7 @@ pub(super) async fn finish(
     };
     let source = source(settings, &progress.backup)?;
     let repository = source.open()?.for_restore(&source.accepted_loss);
+    let began_ms = clock::now().unix_ms;
     // After a restart, a share that is not mounted would look like a source without erasures.
     ensure!(
         repository.clusters().await?.contains(&progress.origin),
@@ -317,6 +324,16 @@ pub(super) async fn finish(
         source.location,
         progress.backup
     );
+    // A node that has finished earlier may already serve requests that undo some of them.
+    if role::until_answered(|| backup_jobs::read(caller))
+        .await
+        .provenance
+        .is_none_or(|it| it.backup.as_ref() != Some(&progress.backup))
+    {
+        let backup = Some(&*progress.backup);
+        removal_list::repeat(settings, &repository, progress.origin, backup, caller).await?;
+    }
+    removal_list::note_repeated(data.folder(), began_ms)?;
     let skipped = erasure_list::reapply(&repository, progress.origin, caller).await?;
     while !role::until_answered(|| lost_shards::copy_permissions(&source.accepted_loss, caller))
         .await

@@ -1,6 +1,6 @@
 //! Records the role of a restored cluster before it serves, and follows the changes of that role.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
 use chat_proto::error::Refusal;
@@ -11,9 +11,7 @@ use chatd_core::schema::command::backup::{BackupStep, EndBackupJob, Provenance, 
 use futures_util::future::OptionFuture;
 use tokio::time::sleep;
 
-use super::data::Data;
-use super::erasure_list;
-use crate::base::private_dir::PrivateDir;
+use super::{erasure_list, removal_list};
 use crate::object_storage::backup::download::Download;
 use crate::object_storage::backup::media::rows::Rows;
 use crate::object_storage::backup_jobs;
@@ -32,8 +30,6 @@ pub(super) const POLL: Duration = Duration::from_millis(500);
 /// The pause after a location has failed, and while the owner has nothing to do.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// An empty file, which shows that the node has acted as the owner without `restore.mode: copy`.
-const OWNER: &str = "OWNER";
 /// The row in shard 0 has room for so many beside the receivers.
 const MAX_RECORDED_SHARDS: usize = 1_024;
 
@@ -97,19 +93,8 @@ pub(super) async fn after_backup(
             generation: decision.generation,
             ancestors: jobs.ancestors,
         };
-        let role = ownership
-            .decide(
-                &holder,
-                decision.source,
-                decision.source_has_leases,
-                Role::Owner,
-            )
-            .await?;
-        if role.acts_as_copy() {
-            decision.set_role(role);
-        }
-        decision.source_may_run = decision.role() == Role::Owner
-            && ownership.may_source_run(&holder, decision.source).await;
+        let role = ownership.decide(settings.restore.mode, &holder, decision.source);
+        decision.set_role(role.await?);
     }
     decision.skipped_erasures = skipped_erasures;
     record(decision, settings, ownership, caller).await
@@ -117,15 +102,14 @@ pub(super) async fn after_backup(
 
 /// Decides and records the role of a cluster that starts from disk snapshots.
 pub(super) async fn after_snapshot(
+    mode: RestoreMode,
     skipped_erasures: u64,
     settings: &Settings,
     ownership: &Ownership,
     caller: &Caller,
 ) -> Result<()> {
-    let has_no_lease =
-        ownership.mode == RestoreMode::Auto && ownership.own_locations().next().is_none();
     // A cluster that was never finalized has no backups, files or receivers.
-    if has_no_lease || caller.check_feature(Feature::Backups).is_err() {
+    if caller.check_feature(Feature::Backups).is_err() {
         return Ok(());
     }
     // The leader proposes the new generation first, so a read after any other command shows it.
@@ -133,61 +117,14 @@ pub(super) async fn after_snapshot(
     drop(backup_jobs::end(caller, EndBackupJob::default()).await);
     let standing = until_answered(|| ownership.refresh(caller)).await;
     let (holder, mut decision) = (&standing.holder, standing.provenance.clone());
-    let role = ownership
-        .decide(
-            holder,
-            holder.cluster,
-            standing.is_finalized,
-            decision.role(),
-        )
-        .await?;
+    let role = ownership.decide(mode, holder, holder.cluster).await?;
     if !decision.role().acts_as_copy() {
         decision.lacks_media = false;
         (decision.source, decision.source_has_leases) = (holder.cluster, standing.is_finalized);
     }
     (decision.generation, decision.role) = (holder.generation, role.into());
     (decision.has_source_stopped, decision.skipped_erasures) = (false, skipped_erasures);
-    decision.source_may_run |=
-        role == Role::Owner && ownership.may_source_run(holder, holder.cluster).await;
     record(decision, settings, ownership, caller).await
-}
-
-/// Refuses `restore.mode: copy` where it would have no effect, as in an unmarked clone of the owner's volumes.
-/// A promoted copy may keep the setting until it has run without it.
-pub(super) async fn check_declared_copy(
-    data: &Data,
-    has_restored: bool,
-    ownership: &Ownership,
-    caller: &Caller,
-) -> Result<()> {
-    if ownership.mode != RestoreMode::Copy || caller.check_feature(Feature::Backups).is_err() {
-        return Ok(());
-    }
-    let was_owner = data.path().join(OWNER).try_exists()?;
-    if was_owner || !has_restored {
-        let provenance = &until_answered(|| ownership.refresh(caller))
-            .await
-            .provenance;
-        ensure!(
-            provenance.role().acts_as_copy() || !was_owner && *provenance != Provenance::default(),
-            "`restore.mode` is `copy`, but this cluster was not restored as one, so it would act as the owner: if its data \
-             is a disk snapshot, run `chatctl inspect --restored` on each node, and otherwise remove the setting"
-        );
-    }
-    if was_owner {
-        fs::remove_file(data.path().join(OWNER))?;
-    }
-    Ok(())
-}
-
-/// Writes the file [`OWNER`] in a restored cluster.
-fn note_owner(settings: &Settings, standing: &Standing) -> Result<()> {
-    let is_restored =
-        standing.provenance != Provenance::default() || !standing.holder.ancestors.is_empty();
-    if is_restored && settings.restore.mode != RestoreMode::Copy {
-        PrivateDir::open(&settings.data)?.replace(OWNER, &[])?;
-    }
-    Ok(())
 }
 
 /// Logs each change of the role, and lets a successor take over.
@@ -198,30 +135,27 @@ pub(super) async fn follow(
     media: Arc<Media>,
     metrics: Arc<Metrics>,
 ) {
-    let (mut last, mut is_noted) = (Role::Owner, false);
+    let mut last = Role::Owner;
     loop {
         if let Ok(standing) = ownership.refresh(&caller).await {
             let role = standing.provenance.role();
             metrics
                 .backups
                 .awaits_promotion
-                .set((role != Role::Owner && ownership.mode != RestoreMode::Copy).into());
+                .set((role != Role::Owner).into());
             if std::mem::replace(&mut last, role) != role {
                 log(role);
             }
             let (provenance, is_committed) =
                 (&standing.provenance, ownership.uncommitted().is_none());
             let must_erase = provenance.has_erased_files && media.is_on() && is_committed;
-            if !role.acts_as_copy() && !provenance.lacks_media {
-                is_noted = is_noted || note_owner(&settings, &standing).is_ok();
-                if role == Role::Owner && is_noted && is_committed && !must_erase {
-                    // Only in a restored cluster can a promotion ask for another search.
-                    if *provenance == Provenance::default() {
-                        return std::future::pending().await;
-                    }
-                    sleep(RETRY).await;
-                    continue;
+            if role == Role::Owner && !provenance.lacks_media && is_committed && !must_erase {
+                // Only in a restored cluster can a promotion ask for another search.
+                if *provenance == Provenance::default() {
+                    return std::future::pending().await;
                 }
+                sleep(RETRY).await;
+                continue;
             }
             let stepped = match (role, caller.shards.leads(SYSTEM).await) {
                 (Role::Successor, true) => {
@@ -257,8 +191,8 @@ fn log(role: Role) {
     match role {
         Role::Owner => tracing::info!("this cluster has replaced its source"),
         Role::Copy => tracing::warn!(
-            "this cluster is a copy: it changes none of its source's backups and media files, and sends no webhooks or \
-             pushes to its receivers. If it replaces the source, run `chatctl cluster promote`"
+            "this cluster is a copy until it is promoted: it writes no backups or files to its source's locations, and \
+             sends no webhooks or pushes to its receivers. Unless this is a rehearsal, run `chatctl cluster promote`"
         ),
         Role::Successor => {
             tracing::warn!("this cluster acts as a copy until its source has stopped")
@@ -280,7 +214,7 @@ fn repositories(settings: &Settings) -> Result<Vec<Repository>> {
         .collect()
 }
 
-/// The source has run since the restore, so its later erasures are applied first.
+/// The source has run since the restore, so its later removals and erasures are applied first.
 async fn take_over(
     settings: &Settings,
     ownership: &Ownership,
@@ -291,8 +225,12 @@ async fn take_over(
         sleep(Duration::from_secs(settings.backup.lease_s) / 8).await;
         return Ok(());
     }
+    let source = standing.provenance.source;
+    let backup = standing.provenance.backup.as_deref();
+    let backup = backup.filter(|_| source != standing.holder.cluster);
     for repository in repositories(settings)? {
-        erasure_list::reapply(&repository, standing.provenance.source, caller).await?;
+        removal_list::repeat_later(settings, &repository, source, backup, caller).await?;
+        erasure_list::reapply(&repository, source, caller).await?;
     }
     Ok(backup_jobs::update(caller, BackupStep::TakeOver(())).await?)
 }

@@ -7,12 +7,12 @@ use chat_node::startup::Panicked;
 
 use super::data::Data;
 use super::process::Stop;
-use super::{cluster, erasure_list, recovery, restore, role, snapshot};
+use super::{cluster, empty_start, erasure_list, recovery, removal_list, restore, role, snapshot};
 use crate::edge::overload::monitor::watch_exhaustion;
 use crate::http::admin::state::{Admin, Parts};
-use crate::object_storage::backup;
 use crate::object_storage::media::Media;
-use crate::peer::NodeParts;
+use crate::object_storage::{backup, folder_marker};
+use crate::peer::{ClusterConfig, NodeParts};
 use crate::settings::Settings;
 use crate::shards::Shards;
 use crate::shards::caller::Caller;
@@ -36,10 +36,16 @@ pub(super) async fn open(
     } = &admin.parts;
     let membership = entered.as_ref().map(|it| &*it.membership);
     let record = membership.and_then(|it| it.record());
+    let is_added = |it: &Arc<ClusterConfig>| it.initial_voters_for(data.node).is_empty();
+    let is_joining = !cluster::has_log(data) && record.as_ref().is_some_and(is_added);
+    folder_marker::mark_new(settings, data.folder(), is_joining)?;
     tokio::select! {
         biased;
         downloaded = restore::download(settings, data, membership, ownership) => downloaded?,
         _ = stop.next() => return Ok(None),
+    }
+    if record.is_none() {
+        empty_start::check(settings, data).await?;
     }
     let parts = NodeParts {
         sessions,
@@ -54,8 +60,7 @@ pub(super) async fn open(
         restore::finish(settings, data, ownership, &caller).await?;
         recovery::repeat_erasures(data, record.as_deref(), &caller).await;
         let skipped = snapshot::apply_erasures(settings, data, &caller).await?;
-        snapshot::decide_role(skipped, settings, data, ownership, &caller).await?;
-        role::check_declared_copy(data, restore::is_done(data)?, ownership, &caller).await
+        snapshot::decide_role(skipped, settings, data, ownership, &caller).await
     };
     let finished = tokio::select! {
         biased;
@@ -98,6 +103,14 @@ pub(super) fn spawn_tasks(
         Arc::clone(ownership).run(caller.clone(), destination.cloned(), Arc::clone(metrics));
     tokio::spawn(watchdog.task("leases", Box::pin(leases)));
     if let Some(destination) = destination.cloned() {
+        sessions.removals.start();
+        let removals = removal_list::follow(
+            destination.clone(),
+            Arc::clone(ownership),
+            caller.clone(),
+            Arc::clone(metrics),
+        );
+        tokio::spawn(watchdog.task("removal list", removals));
         let follow = erasure_list::follow(
             destination,
             Arc::clone(ownership),

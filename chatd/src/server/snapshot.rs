@@ -14,19 +14,21 @@ use logstore::{loss, storage::disk::Disk};
 use tokio::time::sleep;
 
 use super::data::Data;
-use super::{erasure_list, role};
+use super::{erasure_list, removal_list, role};
 use crate::base::clock;
 use crate::object_storage::backup_jobs;
 use crate::object_storage::destination::Destination;
 use crate::object_storage::ownership::Ownership;
 use crate::peer::{self, Membership};
-use crate::settings::Settings;
+use crate::settings::{RestoreMode, Settings};
 use crate::shards::Shards;
 use crate::shards::caller::Caller;
 
 pub(super) const ERASURES_DUE: &str = "ERASURES_DUE";
 const PAUSE_DUE: &str = "PAUSE_DUE";
 const ROLE_DUE: &str = "ROLE_DUE";
+/// An empty file, with which a forced recovery or an accepted loss shows that the directory is no snapshot.
+pub(super) const REPAIRED: &str = "REPAIRED";
 /// The pause after shard 0 has not answered.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -73,7 +75,7 @@ pub(super) async fn pause_retention(data: &Path, membership: Option<&Membership>
     }
 }
 
-/// Applies the erasures that followed a disk snapshot, before any client is served. Returns how many it has left out.
+/// Applies the removals and erasures that followed a disk snapshot, before any client is served. Returns how many it has left out.
 pub(super) async fn apply_erasures(
     settings: &Settings,
     data: &Data,
@@ -104,6 +106,9 @@ pub(super) async fn apply_erasures(
                  is mounted",
                 destination.location
             );
+            let began_ms = clock::now().unix_ms;
+            removal_list::repeat(settings, &repository, jobs.cluster, None, caller).await?;
+            removal_list::note_repeated(data.folder(), began_ms)?;
             erasure_list::reapply(&repository, jobs.cluster, caller).await
         };
         skipped = applied.await.context(
@@ -129,10 +134,28 @@ pub(super) async fn decide_role(
     ownership: &Ownership,
     caller: &Caller,
 ) -> Result<()> {
-    let path = data.path().join(ROLE_DUE);
-    if path.try_exists()? {
-        role::after_snapshot(skipped_erasures, settings, ownership, caller).await?;
-        fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))?;
+    let [due, repaired] = [ROLE_DUE, REPAIRED].map(|it| data.path().join(it));
+    let remove = |path: &Path| {
+        fs::remove_file(path).with_context(|| format!("{} cannot be removed", path.display()))
+    };
+    let is_repaired = repaired.try_exists()?;
+    if due.try_exists()? {
+        let mut mode = Some(settings.restore.mode);
+        if is_repaired {
+            // A repaired copy stays one, and a repaired owner without leases has no source to wait for.
+            let standing = role::until_answered(|| ownership.refresh(caller));
+            let has_leases = ownership.own_locations().next().is_some()
+                && caller.check_feature(Feature::Backups).is_ok();
+            let is_owner = has_leases && !standing.await.provenance.role().acts_as_copy();
+            mode = is_owner.then_some(RestoreMode::Replacement);
+        }
+        if let Some(mode) = mode {
+            role::after_snapshot(mode, skipped_erasures, settings, ownership, caller).await?;
+        }
+        remove(&due)?;
+    }
+    if is_repaired {
+        remove(&repaired)?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 use chatd_core::base::level::Level;
 
-use super::authentication;
+use super::{authentication, cluster};
 use crate::peer::ClusterConfig;
 use crate::settings::{self, Settings, Sources};
 
@@ -18,7 +18,8 @@ pub fn problems(sources: &Sources, settings: &Settings, level: Option<u32>) -> V
     let level = match level {
         Some(level) => Some(Level(level)),
         None => match ClusterConfig::stored_level(&settings.data) {
-            Ok(level) => level,
+            // A node that was never finalized may have no file with its level.
+            Ok(level) => level.or(cluster::is_used(&settings.data).then_some(Level::INITIAL)),
             Err(error) => {
                 let data = settings.data.display();
                 return vec![format!(
@@ -27,10 +28,24 @@ pub fn problems(sources: &Sources, settings: &Settings, level: Option<u32>) -> V
             }
         },
     };
-    if level.is_none_or(|it| it >= SAFE_DEFAULTS) {
+    let Some(level) = level.filter(|it| *it < SAFE_DEFAULTS) else {
         return Vec::new();
-    }
+    };
+    let mut problems = needed_settings(settings, level);
+    problems.extend(settings::blank_overrides(sources).iter().map(|name| {
+        format!(
+            "the blank variable {name} no longer clears the value of the settings file: remove one of the two"
+        )
+    }));
+    problems
+}
+
+/// The settings that data of this feature level needs, whether it is upgraded in place or restored from a backup.
+pub(super) fn needed_settings(settings: &Settings, level: Level) -> Vec<String> {
     let mut problems = Vec::new();
+    if level >= SAFE_DEFAULTS {
+        return problems;
+    }
     let has_outside_keys =
         matches!(authentication::keys(settings), Ok(Some((_, keys))) if !keys.are_own());
     if has_outside_keys && settings.auth.apps.is_empty() {
@@ -53,10 +68,5 @@ pub fn problems(sources: &Sources, settings: &Settings, level: Option<u32>) -> V
                 .to_owned(),
         );
     }
-    problems.extend(settings::blank_overrides(sources).iter().map(|name| {
-        format!(
-            "the blank variable {name} no longer clears the value of the settings file: remove one of the two"
-        )
-    }));
     problems
 }

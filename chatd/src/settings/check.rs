@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use chat_objects::Location;
 use chat_proto::limits::Limits;
 
 use super::signer::By;
@@ -112,6 +113,7 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
         );
     }
     admin(settings, &mut wrong);
+    locations(settings, &mut wrong);
     let has_port = |address: &String| {
         let port = address
             .rsplit_once(':')
@@ -161,6 +163,24 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
     }
     if settings.limits.frame_bytes < settings.cluster.content_bytes.saturating_add(464) {
         wrong("`limits.frame_bytes` must hold a content of `cluster.content_bytes` and 464 bytes");
+    }
+}
+
+fn locations(settings: &Settings, wrong: &mut impl FnMut(&str)) {
+    for (key, url) in [
+        ("backup.url", &settings.backup.url),
+        ("media.url", &settings.media.url),
+        ("restore.url", &settings.restore.url),
+    ] {
+        let Some(Ok(Location::Folder(folder))) = url.as_deref().map(str::parse) else {
+            continue;
+        };
+        if folder.is_relative() {
+            wrong(&format!(
+                "`{key}` is a relative path, which names another folder in every working directory: \
+                 write an absolute path, or a bucket like s3://bucket/prefix"
+            ));
+        }
     }
 }
 

@@ -40,6 +40,15 @@ fn read<T: Value>(row: &'static Row, given: &Given, problems: &mut Vec<Problem>)
     let Some((raw, origin)) = given.0.get(row.key) else {
         return default();
     };
+    if row.key == "backup.max_age_s" && raw.may_mean_months() {
+        problems.push(Problem::Value {
+            origin: Origin::clone(origin),
+            key: row.key,
+            given: raw.shown(),
+            wanted: "written in days, such as 180d, or in minutes, such as 6min".into(),
+        });
+        return default();
+    }
     let value = raw.in_unit(row.unit);
     value
         .and_then(|raw| T::read(&raw, row.bound))
@@ -115,6 +124,9 @@ settings! {{
     /// The data directory, which holds the WAL, the segments and the node's identity. It is created
     /// if it is missing, and only one process can use it.
     data: PathBuf = "./chatd-data", "", words("a path");
+    /// Lets a standalone node start with an empty data directory, although `backup.url` or `media.url` shows an
+    /// earlier store.
+    allow_empty_start: bool = "false", "", words("true or false");
     /// Addresses for clients: WebSocket over TCP and QUIC over UDP on the same port. `[::]` also
     /// accepts IPv4, unless an IPv4 address with the same port is listed.
     listen: Vec<SocketAddr> = "127.0.0.1:7443", "", words("addresses like 127.0.0.1:7443, separated by commas");
@@ -174,7 +186,7 @@ settings! {{
         enabled: bool = "true", "", words("true or false");
         /// Where files are stored: a folder, or a bucket like `s3://bucket/prefix`. Without it a standalone node uses
         /// `<data>/media`, and a cluster stores no files. All nodes must see the same folder.
-        url: Option<String> = "", "", words("a path, or an s3://, az:// or gs:// URL");
+        url: Option<String> = "", "", words("an absolute path, or an s3://, az:// or gs:// URL");
         /// The S3 server, if it is not AWS.
         s3_endpoint: Option<String> = "", "", words("an http:// or https:// URL");
         /// The address by which clients and the CDN reach the S3 server, if it is not `media.s3_endpoint`.
@@ -521,7 +533,7 @@ settings! {{
     /// Online backups. Use the same values on every node. docs/operations/backup.md explains them.
     backup BackupSettings {
         /// Where backups go: a bucket like `s3://bucket/prefix`, or a folder that all nodes share.
-        url: Option<String> = "", "", words("a path, or an s3://, az:// or gs:// URL");
+        url: Option<String> = "", "", words("an absolute path, or an s3://, az:// or gs:// URL");
         /// The address of an S3 service other than AWS. Unset: `AWS_ENDPOINT_URL`.
         s3_endpoint: Option<String> = "", "", words("an http:// or https:// address");
         /// The bucket's region. Unset: `AWS_REGION`.
@@ -547,8 +559,8 @@ settings! {{
         /// File with the keys that encrypt backups, one of at least 32 characters on each line. The first
         /// encrypts, and all decrypt. It needs feature level 5.
         encryption_keys_file: Option<PathBuf> = "", "", words("a path");
-        /// Whether a backup includes the media files. It needs feature level 4.
-        media: bool = "false", "", words("true or false");
+        /// Whether a backup includes the media files. Unset: it does, in a cluster from feature level 7 on.
+        media: Option<bool> = "", "", words("true or false");
         /// Pace of this node's uploads and verifications. 0 is no limit.
         bytes_per_second: u64 = "33554432", "bytes", range(0, 1_000_000_000_000);
         /// How many backups stay after a new one. 0 keeps all, or those of the last hour if old backups thin out.
@@ -561,8 +573,8 @@ settings! {{
         max_age_s: u64 = "0", "s", range(0, 3_153_600_000);
         /// The time between two verifications of the newest backup. 0 turns them off. It needs feature level 6.
         verify_interval_s: u64 = "86400", "s", range(0, 31_536_000);
-        /// The duration of the cluster's lease in `backup.url` and `media.url`. A restore waits up to this long
-        /// to learn whether the cluster still runs.
+        /// The duration of the cluster's lease in `backup.url` and `media.url`. A restored cluster waits
+        /// this long before it replaces this one.
         lease_s: u64 = "20", "s", range(1, 3_600);
     }
 
@@ -570,16 +582,18 @@ settings! {{
     /// refused on a node that has other data.
     restore RestoreSettings {
         /// The `backup.url` of the cluster that made the backup.
-        url: Option<String> = "", "", words("a path, or an s3://, az:// or gs:// URL");
+        url: Option<String> = "", "", words("an absolute path, or an s3://, az:// or gs:// URL");
         /// The ID of the backup, or `latest` for the newest one there, if no other cluster backs up there.
         backup: String = "latest", "", words("a backup's ID, or latest");
-        /// Whether the restored cluster is a copy of its source or replaces it. With `auto`, it is a copy if the
-        /// source still renews its lease. This also applies to disk snapshots.
-        mode: RestoreMode = "auto", "", words("auto, copy or replacement");
+        /// A `copy` changes nothing of its source until it is promoted. A `replacement` takes over when the source's
+        /// lease has expired. This also applies to disk snapshots.
+        mode: RestoreMode = "copy", "", words("copy or replacement");
+        /// Whether the revocations, bans and deletions since the backup are repeated. Erasures always are.
+        repeat_removals: bool = "true", "", words("true or false");
         /// Whether the node starts without a restore if it has data, or if `restore.url` holds no backup.
         optional: bool = "false", "", words("true or false");
-        /// What the restore may do without if it is damaged. Such a shard starts empty, and the users of
-        /// lost erasures return.
+        /// What the restore may do without if it is damaged. Such a shard starts empty, and lost
+        /// erasures and removals are not repeated.
         accept_loss: Vec<Loss> = "", "", words("a list of shards from 1 on and the word erasures, such as 2,3");
         /// The address of the S3 service. Unset: `backup.s3_endpoint`.
         s3_endpoint: Option<String> = "", "", words("an http:// or https:// address");
@@ -624,8 +638,8 @@ settings! {{
         audit: Option<PathBuf> = "", "", words("stderr, or a path with a slash");
     }
 
-    /// Cluster-wide settings. They take effect at bootstrap, or at a standalone node's first start,
-    /// and later changes are ignored. Only `cluster.join` and `cluster.host` are read at every start.
+    /// Cluster-wide settings. A node that starts with a changed limit applies it to the whole cluster. `name`,
+    /// `replicas` and `shards` describe a new cluster.
     cluster Cluster {
         /// Addresses for peer discovery. One name may resolve to all nodes. If it is set, an empty
         /// data directory awaits `chatctl cluster bootstrap`, `add` or `replace`, and a standalone
@@ -638,12 +652,11 @@ settings! {{
         name: String = "chatd", "", words("a name");
         /// Replication factor. Each shard needs a quorum of its replicas.
         replicas: u16 = "3", "", range(1, 7);
-        /// Number of shards of a new cluster or standalone node. Existing data keeps its number, which
-        /// `chatctl cluster split` doubles.
+        /// Number of shards of a new cluster or standalone node. `chatctl cluster split` doubles it later.
         shards: u16 = "4", "", range(1, 4_095);
         /// Members of a group.
         group_members: u32 = "1024", "", range(2, 100_000);
-        /// Maximum devices of a user. One more evicts the least recently seen.
+        /// Maximum devices of a user. One more evicts the least recently seen, first among those without push or keys.
         devices: u32 = "20", "", range(1, 100);
         /// Longest content of a message.
         content_bytes: u32 = "65536", "bytes", range(1, 65_536);

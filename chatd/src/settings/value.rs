@@ -41,6 +41,10 @@ impl Raw {
         number.map(|number| Self::Text(number.to_string()))
     }
 
+    pub(super) fn may_mean_months(&self) -> bool {
+        self.text().is_some_and(quantity::may_mean_months)
+    }
+
     fn text(&self) -> Option<&str> {
         match self {
             Self::Text(text) => Some(text.trim()),
@@ -196,9 +200,7 @@ impl<T: Value> Value for Vec<T> {
 /// What a restored cluster is to its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreMode {
-    /// The source's lease decides.
-    Auto,
-    /// It changes nothing of its source.
+    /// It changes nothing of its source until it is promoted.
     Copy,
     /// It takes over when the source's lease has expired.
     Replacement,
@@ -207,7 +209,6 @@ pub enum RestoreMode {
 impl Value for RestoreMode {
     fn read(raw: &Raw, _: Bound) -> Option<Self> {
         match raw.text()?.to_ascii_lowercase().as_str() {
-            "auto" => Some(Self::Auto),
             "copy" => Some(Self::Copy),
             "replacement" => Some(Self::Replacement),
             _ => None,
@@ -220,7 +221,7 @@ impl Value for RestoreMode {
 pub enum Loss {
     /// Any shard but the system shard.
     Shard(u16),
-    /// The stored erasures that cannot be read.
+    /// The stored erasures and removals that cannot be read.
     Erasures,
 }
 

@@ -23,6 +23,7 @@ use chat_proto::ids::{NodeId, SessionId, ShardId, UserId};
 use chatd_core::rpc::session::ToSession;
 
 use self::mailbox::{Holder, lock, weight};
+use super::removals::Recorder;
 
 mod mailbox;
 
@@ -57,6 +58,7 @@ pub struct Sessions {
     bounds: Bounds,
     total: Arc<AtomicUsize>,
     ended: Mutex<Vec<Spent>>,
+    pub(crate) removals: Recorder,
 }
 
 impl Sessions {
@@ -72,6 +74,7 @@ impl Sessions {
             bounds,
             total: Arc::default(),
             ended: Mutex::default(),
+            removals: Recorder::default(),
         }
     }
 
@@ -108,6 +111,7 @@ impl Sessions {
     /// Queues a message for a session and wakes its connection, without blocking. Returns false if
     /// the session is gone or overflows now. TYPING and audio are dropped for a client that is behind.
     pub fn send(&self, session: SessionId, message: ToSession) -> bool {
+        self.removals.note_answer(session, &message);
         let Some(mailbox) = self.mailbox(session) else {
             return false;
         };

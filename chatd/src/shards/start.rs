@@ -87,6 +87,7 @@ impl Shards {
             shared: Arc::clone(shared),
             map: Arc::new(ArcSwap::new(map)),
             is_doubling: Arc::default(),
+            app_gate: Arc::default(),
             memory: host.memory,
             throttled: host.throttled,
             load_sources: Arc::default(),

@@ -8,7 +8,7 @@ use chatd_core::rpc::service::{Call, PageFrom, Query, Reply};
 use chatd_core::schema::command::permissions::{PolicyChange, home_of};
 use chatd_core::schema::rows::{policy::Policy, queue::MAX_BATCH};
 use chatd_core::session::AppRateLimiter;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, future::select_ok, stream};
 use tokio::time::{sleep, timeout};
 
 use crate::shards::caller::{Caller, unexpected};
@@ -93,8 +93,26 @@ pub(crate) async fn read_pages<T, F: Future<Output = Result<(u64, Vec<T>), Refus
     Ok((known != Some(revision)).then_some((revision, all)))
 }
 
+/// The policies of whichever shard answers first, so that one without a leader does not delay a start.
+async fn first_policies(caller: &Caller) -> Vec<Policy> {
+    loop {
+        let map = caller.map();
+        let some = map.shards().step_by(map.len().div_ceil(SHARDS_AT_ONCE));
+        let reads = Vec::from_iter(some.map(|it| Box::pin(policies(caller, it, None))));
+        if let Ok(Ok((Some((_, all)), _))) = timeout(4 * REFRESH, select_ok(reads)).await {
+            return all;
+        }
+        sleep(POLL).await;
+    }
+}
+
 /// Keeps the limits of single apps up to date. Every shard has them, so any one that answers will do.
 pub(crate) async fn follow_limits(caller: Caller, limiter: Arc<AppRateLimiter>) {
+    if caller.check_feature(Feature::Backend).is_ok() {
+        let all = first_policies(&caller).await;
+        limiter.set_own(all.into_iter().filter_map(|it| it.limits));
+    }
+    caller.shards.app_gate.open();
     let (mut shard, mut known) = (ShardId(1), None);
     loop {
         let mut pause = REFRESH;

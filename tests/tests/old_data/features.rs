@@ -215,7 +215,7 @@ fn an_erasure_keeps_the_later_files_of_a_release_that_may_still_run() -> Result<
         &format!("media.url={}", media.display()),
     ])?;
     run.chatctl("cluster finalize")?;
-    // The source has no lease and had no files, so nothing shows that it still runs.
+    // The source has no lease, so nothing shows that it still runs.
     let later = Address {
         user: UserId::of("flushed", "bob").0,
         id: 1,
@@ -225,19 +225,8 @@ fn an_erasure_keeps_the_later_files_of_a_release_that_may_still_run() -> Result<
     fs::create_dir_all(media.join("files"))?;
     fs::write(&later, "uploaded at the source")?;
     run.chatctl("user erase bob --app flushed --messages --yes")?;
-    run.node.wait_for_log("an erasure keeps an unknown file")?;
+    run.node.wait_for_log("an erased user's data is removed")?;
     ensure!(later.exists());
-
-    // A later restore into this storage must not take the source for gone.
-    let has_lease = |kind: &str| {
-        let mut leases = fs::read_dir(media.join("owners"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        leases.any(|it| it.file_name().to_string_lossy().ends_with(kind))
-    };
-    until("the lease is written", || has_lease("-unconfirmed"));
-    ensure!(!has_lease("-owner"));
     run.chatctl("cluster promote --yes")?;
     until("the promotion removes the file", || !later.exists());
     Ok(())

@@ -4,6 +4,7 @@
 mod auto_configure;
 mod check_config;
 mod clock;
+mod cluster_settings;
 mod health;
 mod input;
 mod json_logs;

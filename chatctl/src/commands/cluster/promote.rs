@@ -47,9 +47,7 @@ pub(super) async fn run(global: &Global, Options { yes }: Options) -> Result<(),
     };
     match global.output {
         Format::Json => output::json(&output::value(&report)?),
-        Format::Table => output::say(
-            "this cluster owns its backups, media files and receivers; remove `restore.mode` from its settings",
-        ),
+        Format::Table => output::say("this cluster owns its backups, media files and receivers"),
     }
     Ok(())
 }

@@ -244,6 +244,9 @@ impl Admin {
                 ));
             }
         }
+        if problems.is_empty() && self.shards().is_ok_and(|it| !it.app_gate.is_open()) {
+            problems.push("this node has not yet read which apps are suspended".to_owned());
+        }
         problems
     }
 

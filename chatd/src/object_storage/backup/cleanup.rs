@@ -215,6 +215,14 @@ impl<'a> Cleanup<'a> {
             }
         }
         if let Some(oldest_ms) = oldest_ms {
+            for cluster in self.lineage() {
+                // The lists name users, so the data counts as present until they are gone.
+                if let Err(error) = self.repository.prune_removals(cluster, oldest_ms).await {
+                    let error = format!("{error:#}");
+                    tracing::warn!(error, "old lists of removals cannot be deleted");
+                    return Ok(None);
+                }
+            }
             self.repository.mark_deletion(self.jobs, oldest_ms).await?;
         }
         Ok(oldest_ms)

@@ -24,7 +24,7 @@ use super::progress::Progress;
 use super::selection::NoSuchBackup;
 use crate::object_storage::backup_format::encryption::BackupKeyError;
 use crate::object_storage::backup_format::layout::{shard_folder, without_secrets};
-use crate::object_storage::backup_format::manifest::{Manifest, rfc3339};
+use crate::object_storage::backup_format::manifest::{LATEST, Manifest, rfc3339};
 use crate::object_storage::destination::Source;
 use crate::object_storage::media_place::Place;
 use crate::object_storage::ownership::lease;
@@ -110,6 +110,12 @@ impl Download {
             }
             found => found?,
         };
+        ensure!(
+            source.accepted_loss.is_empty() || source.backup != LATEST,
+            "`restore.accept_loss` applies only to a backup that is named by its ID: set `restore.backup` to {}, or \
+             remove the accepted loss",
+            found.manifest.id
+        );
         let mut lists = found.manifest.lists(Kind::Segments);
         let repository = &found.repository;
         lists.retain(|it| !repository.accepts(Loss::Shard(it.shard)));
@@ -253,7 +259,7 @@ impl Download {
             tracing::warn!("the backup's media files are not restored, because media is off here");
             return Ok(());
         };
-        let storage = place.open()?;
+        let storage = place.open_mounted()?;
         let path = data.join(MISSING_MEDIA);
         let list = fs::File::create(&path);
         let mut list = list.with_context(|| format!("{} cannot be created", path.display()))?;

@@ -54,7 +54,7 @@ pub(crate) fn options(destination: &Destination, caller: &Caller) -> Result<Opti
         "`backup.encryption_keys_file` needs feature level 5: upgrade all nodes, then run `chatctl \
          cluster finalize`"
     );
-    let has_media = destination.media.is_some();
+    let has_media = destination.included_media(caller).is_some();
     Ok(has_format_2.then_some(BackupOptions { key, has_media }))
 }
 

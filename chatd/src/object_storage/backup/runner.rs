@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use chat_objects::Location;
 use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::replication::store::Unreadable;
@@ -32,6 +33,7 @@ use crate::object_storage::backup_format::layout::{self, without_secrets};
 use crate::object_storage::backup_format::manifest::{Manifest, ShardEntry};
 use crate::object_storage::backup_jobs::{self, POLL, is_refusal};
 use crate::object_storage::destination::Destination;
+use crate::object_storage::folder_marker;
 use crate::object_storage::ownership::{Ownership, READ_ONLY};
 use crate::object_storage::repository::{REQUESTS, Repository};
 use crate::shards::caller::Caller;
@@ -231,9 +233,14 @@ impl Runner {
     ) -> Result<Option<u64>> {
         repository.check().await?;
         repository.check_not_vanished(jobs, job.destination).await?;
+        // A cluster without a backup of its own has none that could have vanished.
+        if let (None, Location::Folder(folder)) = (&jobs.last_success, repository.location()) {
+            folder_marker::check(folder)?;
+        }
         let media = match (job.options.map(|it| it.has_media), &self.destination.media) {
-            (None, _) | (Some(false), None) => None,
-            (Some(true), Some(place)) => Some(place.open()?),
+            (None, _) => None,
+            (Some(false), _) if !self.destination.requires_media => None,
+            (Some(true), Some(place)) => Some(place.open_mounted()?),
             _ => bail!("the nodes differ in `backup.media`: give all of them the same settings"),
         };
         // A bucket that does not exist would look like the loss of every file.
@@ -331,9 +338,10 @@ impl Runner {
             max_age_s: job.max_age_s,
         };
         let mut cleanup = Cleanup::new(&self.caller, upload.repository, job, jobs);
+        let has_media = self.destination.included_media(&self.caller).is_some();
         let is_full_check = upload.plan.base.is_none();
         cleanup
-            .expire(policy, is_full_check, self.destination.media.is_some())
+            .expire(policy, is_full_check, has_media)
             .await
             .unwrap_or_else(warn);
         // The data of an expired backup counts as present until its objects are gone.
@@ -354,14 +362,15 @@ impl Runner {
     }
 
     async fn upload_media_of_format_1(&self, upload: &Upload<'_>) -> Result<Option<ShardEntry>> {
-        let (Some(place), true) = (&self.destination.media, upload.plan.layout.is_format_1) else {
+        let included = self.destination.included_media(&self.caller);
+        let (Some(place), true) = (included, upload.plan.layout.is_format_1) else {
             return Ok(None);
         };
         // An older version would neither restore the files nor keep their pieces.
         if self.caller.check_feature(Feature::Privacy).is_err() {
             bail!("`backup.media` needs feature level 4: run `chatctl cluster finalize`");
         }
-        let storage = place.open()?;
+        let storage = place.open_mounted()?;
         let media = MediaUpload::begin(upload, &storage, 0).await?;
         media.run_for_format_1().await.map(Some)
     }

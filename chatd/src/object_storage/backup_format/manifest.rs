@@ -99,7 +99,7 @@ pub(in crate::object_storage) fn is_id(text: &str) -> bool {
 }
 
 /// The start of the second that an ID names, in ms since 1970.
-pub(in crate::object_storage) fn time_of_id(id: &str) -> Option<u64> {
+pub(crate) fn time_of_id(id: &str) -> Option<u64> {
     let mut time = id.get(..16).filter(|it| it.is_ascii())?.to_owned();
     for (at, separator) in [(13, ':'), (11, ':'), (6, '-'), (4, '-')] {
         time.insert(at, separator);

@@ -6,6 +6,7 @@
 //! | `uploads/<address>/<n>` | an empty file, created once part n is synced |
 //! | `uploads/<address>/<n>.kept` | a sparse file, whose length is that of the synced start of part n |
 //! | `files/<address>` | the finished file, which is `data` after a rename |
+//! | `mounted/` | the [marker](folder_marker), without which nothing is stored or counts as deleted |
 //! | `signing.key` | 32 random bytes |
 //!
 //! A write holds a shared lock on `data` and the rename an exclusive one, so a request that is still
@@ -31,6 +32,7 @@ use tokio::{sync::OnceCell, task::spawn_blocking};
 use super::backend::{Chunks, StoreError};
 use super::parts::{self, Part};
 use super::signature::UrlKey;
+use crate::object_storage::folder_marker;
 
 /// The size of one read for a download.
 const CHUNK_BYTES: u64 = 64 * 1024;
@@ -40,6 +42,7 @@ const MAX_RESERVE_BYTES: u64 = 8 << 30;
 /// A media folder. It is created at its first use.
 pub(in crate::object_storage) struct Folder {
     root: Arc<Path>,
+    has_marker: bool,
     /// The base URL of the CDN, or empty without one.
     pub cdn_url: String,
     lifetime: Duration,
@@ -130,9 +133,15 @@ pub(super) async fn in_folder<T: Send + 'static>(
 }
 
 impl Folder {
-    pub(super) fn new(root: PathBuf, cdn_url: String, lifetime: Duration) -> Self {
+    pub(super) fn new(
+        root: PathBuf,
+        has_marker: bool,
+        cdn_url: String,
+        lifetime: Duration,
+    ) -> Self {
         Self {
             root: root.into(),
+            has_marker,
             cdn_url,
             lifetime,
             key: OnceCell::new(),
@@ -143,11 +152,38 @@ impl Folder {
         &self,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        in_folder(&self.root, work).await
+        let check = self.mount_check();
+        // A file that is missing from an empty mount point is not gone.
+        in_folder(&self.root, move |root| {
+            work(root).or_else(|error| check(root).and(Err(error)))
+        })
+        .await
+    }
+
+    /// Like [`Self::blocking`], for work that would also succeed in an empty mount point.
+    async fn while_mounted<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let check = self.mount_check();
+        self.blocking(move |root| {
+            check(root)?;
+            let done = work(root)?;
+            check(root).map(|()| done)
+        })
+        .await
+    }
+
+    fn mount_check(&self) -> fn(&Path) -> io::Result<()> {
+        if self.has_marker {
+            folder_marker::check
+        } else {
+            |_| Ok(())
+        }
     }
 
     pub(super) async fn key(&self) -> Result<UrlKey, StoreError> {
-        let key = self.key.get_or_try_init(|| self.blocking(signing_key));
+        let key = self.key.get_or_try_init(|| self.while_mounted(signing_key));
         Ok(UrlKey(*key.await?))
     }
 
@@ -177,7 +213,7 @@ impl Folder {
     pub(super) async fn begin(&self, file: &MediaFile) -> Result<(), StoreError> {
         let address = file.address();
         let size_bytes = file.size_bytes;
-        self.blocking(move |root| {
+        self.while_mounted(move |root| {
             create_dir(&root.join("files"))?;
             check_space(root, size_bytes)?;
             let dir = upload_dir(root, address);
@@ -317,7 +353,7 @@ impl Folder {
         &self,
         users: BTreeSet<u64>,
     ) -> Result<Vec<(Address, SystemTime)>, StoreError> {
-        self.blocking(move |root| {
+        self.while_mounted(move |root| {
             let mut found = Vec::new();
             let mut add = |entry: fs::DirEntry| {
                 let address = entry.file_name().to_string_lossy().parse().ok();
@@ -338,7 +374,7 @@ impl Folder {
     }
 
     pub(super) async fn remove(&self, address: Address) -> Result<(), StoreError> {
-        self.blocking(move |root| {
+        self.while_mounted(move |root| {
             or_missing(fs::remove_dir_all(upload_dir(root, address)))?;
             or_missing(fs::remove_file(file_path(root, address)))?;
             or_missing(sync_dir(&root.join("uploads")))?;

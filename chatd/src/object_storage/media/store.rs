@@ -34,13 +34,16 @@ impl Store {
     /// Returns `None` if media is off.
     pub(super) fn open(settings: &Settings, is_cluster: bool) -> Result<Option<Self>> {
         let own = &settings.media;
-        let Some(Place { location, .. }) = Place::of(settings, is_cluster)? else {
+        let Some(Place {
+            location, has_url, ..
+        }) = Place::of(settings, is_cluster)?
+        else {
             return Ok(None);
         };
         let cdn_url = base_url("media.cdn_url", own.cdn_url.as_deref())?;
         let lifetime = Duration::from_secs(own.url_lifetime_s);
         Ok(Some(match location {
-            Location::Folder(path) => Self::Folder(Folder::new(path, cdn_url, lifetime)),
+            Location::Folder(path) => Self::Folder(Folder::new(path, has_url, cdn_url, lifetime)),
             Location::Bucket { .. } => Self::Bucket(Box::new(Bucket::open(
                 &location, settings, cdn_url, lifetime,
             )?)),

@@ -1,6 +1,9 @@
 //! The objects by which a cluster shows that it uses a location. `docs/internals/format.md` lists them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use chat_objects::{ErrorKind, Objects, StoreError};
 use object_store::{ObjectStoreExt as _, PutPayload, path::Path};
@@ -20,7 +23,7 @@ const MAX_DURATION_S: u64 = 3_600;
 pub(super) const UNKNOWN_GENERATION: u32 = 1;
 
 /// One running instance of a cluster. A restore from disk snapshots keeps the ID, and changes the generation.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Holder {
     pub cluster: u64,
     pub generation: u32,
@@ -63,6 +66,9 @@ pub(super) struct Lease {
     pub duration_s: u64,
     pub renewed_ms: u64,
     pub has_backups: bool,
+    /// The times of the renewals that a reader has found. The holder's clock may have gone back between them.
+    #[serde(skip)]
+    pub renewals: BTreeSet<u64>,
 }
 
 /// Whether any holder has made backups. A share that is not mounted gets leases, but lacks those backups.
@@ -93,7 +99,7 @@ impl Lease {
         format!("{cluster:016x}-{generation:08x}-{kind}")
     }
 
-    fn renewals(&self) -> Path {
+    fn renewal_folder(&self) -> Path {
         Path::from(RENEWALS).join(self.name())
     }
 
@@ -112,46 +118,80 @@ impl Lease {
         self.renewed_ms < self.horizon_ms()
     }
 
-    /// Writes the lease. A store that refuses to overwrite it gets an empty object that is named by the time.
+    fn has_terms_of(&self, other: &Self) -> bool {
+        self.holder == other.holder
+            && (self.duration_s, self.has_backups) == (other.duration_s, other.has_backups)
+    }
+
+    /// Writes the lease. A bucket may keep every version of an object, or refuse to overwrite it, so there a renewal
+    /// is an empty object that is named by its time.
     pub(super) async fn write(&self, objects: &Objects) -> Result<(), StoreError> {
         let store = objects.store();
         let path = Path::from(LEASES).join(self.name());
-        let json = serde_json::to_vec(self).expect("texts and numbers");
-        let Err(error) = store.put(&path, json.into()).await else {
-            return Ok(());
-        };
-        let error = objects.explain(&error);
-        if error.kind == ErrorKind::Unreachable || store.head(&path).await.is_err() {
-            return Err(error);
+        let is_stored = !objects.is_folder()
+            && async { store.get(&path).await?.bytes().await }
+                .await
+                .ok()
+                .and_then(|it| serde_json::from_slice(&it).ok())
+                .is_some_and(|it| self.has_terms_of(&it));
+        if !is_stored {
+            let json = serde_json::to_vec(self).expect("texts and numbers");
+            let Err(error) = store.put(&path, json.into()).await else {
+                return Ok(());
+            };
+            let error = objects.explain(&error);
+            if error.kind == ErrorKind::Unreachable || store.head(&path).await.is_err() {
+                return Err(error);
+            }
         }
-        let period = self
-            .renewals()
-            .join((self.renewed_ms / PERIOD_MS).to_string());
-        let renewal = period.join(self.renewed_ms.to_string());
-        store
-            .put(&renewal, PutPayload::new())
-            .await
-            .map(drop)
-            .map_err(|_| error)
+        let period = (self.renewed_ms / PERIOD_MS).to_string();
+        let renewal = self.renewal_folder().join(period);
+        let renewal = renewal.join(self.renewed_ms.to_string());
+        match store.put(&renewal, PutPayload::new()).await {
+            // A policy may allow the leases and deny the renewals.
+            Err(error) if objects.explain(&error).kind == ErrorKind::Credentials => {
+                let json = serde_json::to_vec(self).expect("texts and numbers");
+                store.put(&path, json.into()).await
+            }
+            written => written,
+        }
+        .map(drop)
+        .map_err(|error| objects.explain(&error))
+    }
+
+    /// The periods that have renewals.
+    async fn periods(&self, objects: &Objects) -> Result<BTreeSet<u64>, StoreError> {
+        let (store, folder) = (objects.store(), self.renewal_folder());
+        let listed = store.list_with_delimiter(Some(&folder)).await;
+        let folders = listed.map_err(|it| objects.explain(&it))?.common_prefixes;
+        let periods = folders.iter().filter_map(|it| it.filename()?.parse().ok());
+        Ok(periods.collect())
+    }
+
+    /// Reads the recent renewals. The newest period counts even if the reader's clock is far ahead of it.
+    async fn read_renewals(&mut self, objects: &Objects) -> Result<(), StoreError> {
+        let periods = self.periods(objects).await?;
+        let first = (self.horizon_ms() / PERIOD_MS).min(periods.last().copied().unwrap_or(0));
+        for period in periods.range(first..) {
+            let folder = self.renewal_folder().join(period.to_string());
+            let all = objects.sizes(&folder, is_number).await?;
+            let times = all
+                .keys()
+                .filter_map(|it| it.filename()?.parse::<u64>().ok());
+            self.renewals.extend(times);
+        }
+        self.renewals.insert(self.renewed_ms);
+        self.renewed_ms = self.renewals.last().copied().unwrap_or_default();
+        Ok(())
     }
 
     /// Deletes the renewals that no reader looks at, up to the first one that is still locked.
     pub(super) async fn prune(&self, objects: &Objects) -> anyhow::Result<()> {
-        let store = objects.store();
-        let needed = self.horizon_ms() / PERIOD_MS;
-        for period in store
-            .list_with_delimiter(Some(&self.renewals()))
-            .await?
-            .common_prefixes
-        {
-            if period
-                .filename()
-                .and_then(|it| it.parse().ok())
-                .is_some_and(|it: u64| it + 1 < needed)
-            {
-                for renewal in objects.sizes(&period, is_number).await?.keys() {
-                    store.delete(renewal).await?;
-                }
+        let needed = (self.horizon_ms() / PERIOD_MS).saturating_sub(1);
+        for period in self.periods(objects).await?.range(..needed) {
+            let folder = self.renewal_folder().join(period.to_string());
+            for renewal in objects.sizes(&folder, is_number).await?.keys() {
+                objects.store().delete(renewal).await?;
             }
         }
         Ok(())
@@ -181,15 +221,7 @@ impl Lease {
                 continue;
             };
             if reader.is_related(&lease.holder) && !reader.is(&lease.holder) {
-                for period in
-                    lease.horizon_ms() / PERIOD_MS..=(clock::now().unix_ms + SKEW_MS) / PERIOD_MS
-                {
-                    let renewals = objects
-                        .sizes(&lease.renewals().join(period.to_string()), is_number)
-                        .await?;
-                    let times = renewals.keys().filter_map(|it| it.filename()?.parse().ok());
-                    lease.renewed_ms = times.fold(lease.renewed_ms, u64::max);
-                }
+                lease.read_renewals(objects).await?;
             }
             all.insert(lease.name(), lease);
         }

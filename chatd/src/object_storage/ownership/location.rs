@@ -1,6 +1,10 @@
 //! Watches the leases in one location, and derives what this cluster may do there.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, anyhow};
 use arc_swap::ArcSwapOption;
@@ -30,7 +34,10 @@ pub(super) struct Seen {
     since: Instant,
     /// Whether its time has changed while this node watched.
     pub was_renewed: bool,
+    /// Whether this node has read it, unchanged, for its whole duration.
     pub is_expired: bool,
+    /// Whether the last read has found it.
+    pub is_visible: bool,
 }
 
 /// What the last look at a location has found.
@@ -102,6 +109,7 @@ impl Location {
             duration_s: self.lease_s,
             has_backups: of.has_backups,
             renewed_ms: clock::now().unix_ms,
+            renewals: BTreeSet::new(),
         }
     }
 
@@ -114,6 +122,7 @@ impl Location {
     }
 
     /// Reads the leases. One has expired if it has not changed for its duration, which needs no common clock.
+    /// One that vanishes before that has not expired, because its share may only be unmounted.
     pub(super) async fn leases(&self, reader: &Holder) -> Result<Vec<Seen>> {
         let mut seen = self.seen.lock().await;
         let asked = Instant::now();
@@ -121,12 +130,17 @@ impl Location {
         let mut earlier = std::mem::take(&mut *seen);
         for (name, lease) in leases {
             let (since, was_renewed) = match earlier.remove(&name) {
-                Some(old) if old.lease.renewed_ms == lease.renewed_ms => {
-                    (old.since, old.was_renewed)
+                Some(old) if lease.renewals.is_subset(&old.lease.renewals) => {
+                    let since = if old.is_visible {
+                        old.since
+                    } else {
+                        Instant::now()
+                    };
+                    (since, old.was_renewed)
                 }
                 old => (Instant::now(), old.is_some()),
             };
-            let is_expired = asked >= since + lease.duration() || lease.is_long_expired();
+            let is_expired = asked >= since + lease.duration();
             seen.insert(
                 name,
                 Seen {
@@ -134,8 +148,15 @@ impl Location {
                     since,
                     was_renewed,
                     is_expired,
+                    is_visible: true,
                 },
             );
+        }
+        for (name, mut vanished) in earlier {
+            if vanished.is_of_relative(reader) && vanished.may_be_live() {
+                vanished.is_visible = false;
+                seen.insert(name, vanished);
+            }
         }
         Ok(seen.values().cloned().collect())
     }
@@ -148,6 +169,18 @@ impl Location {
         let is_data =
             |name: &String| name == "files" || of.lineage().any(|it| *name == format!("{it:016x}"));
         Ok(names.iter().any(is_data))
+    }
+
+    /// Whether the location has a lease of a relative, or backups of this lineage. An empty mount point has neither.
+    pub(super) async fn shows_source(&self, of: &Holder, leases: &[Seen]) -> Result<bool> {
+        if leases
+            .iter()
+            .any(|it| it.is_visible && it.is_of_relative(of))
+        {
+            return Ok(true);
+        }
+        let names = self.checked(self.objects()?.folders(|it| it.len() == 16).await)?;
+        Ok(of.lineage().any(|it| names.contains(&format!("{it:016x}"))))
     }
 
     /// Returns what the cluster may do here. Concurrent callers share one look, even if it fails.
@@ -193,7 +226,7 @@ impl Location {
         };
         let shared_with: Vec<_> = all
             .iter()
-            .filter(|it| it.is_of_relative(own) && !it.is_expired)
+            .filter(|it| it.is_of_relative(own) && it.may_be_live())
             .map(|it| it.lease.holder.cluster)
             .collect();
         let mut is_read_only = is_copy
@@ -219,6 +252,12 @@ impl Location {
 impl Seen {
     pub(super) fn is_of_relative(&self, of: &Holder) -> bool {
         of.is_related(&self.lease.holder) && !of.is(&self.lease.holder)
+    }
+
+    /// Whether the holder may still run. An old lease counts as expired at once, so that the lease of a source that is
+    /// long gone delays no deletion after each start.
+    pub(super) fn may_be_live(&self) -> bool {
+        !self.is_expired && (self.was_renewed || !self.lease.is_long_expired())
     }
 
     /// Whether this lease keeps a restored cluster from becoming the owner.

@@ -112,6 +112,12 @@ impl Ownership {
                 }
             }
         }
+        // A promotion need not wait for a lease that this node has been watching.
+        if let Some(source) = &self.source
+            && standing.provenance.role().acts_as_copy()
+        {
+            drop(source.leases(&standing.holder).await);
+        }
         if let Some(destination) = destination {
             found.with_backups = with_backups(destination, standing)
                 .await

@@ -10,15 +10,35 @@ use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::runtime::recovery::is_recovered;
 use futures_util::StreamExt as _;
 use hyper::Method;
-use tokio::time::sleep;
+use tokio::{
+    net::lookup_host,
+    time::{sleep, timeout},
+};
 
 use super::fetch;
 use super::sync::TopologySync;
 use crate::peer::membership::Membership;
 use crate::peer::membership::cluster_config::ClusterConfig;
-use crate::peer::transport::http_client::QUERY_TIMEOUT;
+use crate::peer::membership::discovery::NodeInfo;
+use crate::peer::transport::certificate::Certificates;
+use crate::peer::transport::http_client::{QUERY_TIMEOUT, call_peer};
 
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether the node with this ID runs at an address. A forced recovery asks that before it removes the node.
+pub(crate) async fn is_running(certificates: &Certificates, address: &str, node: u64) -> bool {
+    let tls = certificates.current();
+    let resolved = timeout(QUERY_TIMEOUT, lookup_host(address)).await;
+    for place in resolved.into_iter().flatten().flatten() {
+        let asked = call_peer(&tls, place, Method::GET, "/node", Vec::new(), QUERY_TIMEOUT);
+        let body = asked.await.map(|it| it.body).unwrap_or_default();
+        if serde_json::from_slice(&body).is_ok_and(|it: NodeInfo| it.node == format!("{node:016x}"))
+        {
+            return true;
+        }
+    }
+    false
+}
 
 /// Searches the bootstrap addresses and `cluster.join`, unless another node leads shard 0.
 pub(crate) async fn fence(sync: Arc<TopologySync>) {

@@ -25,8 +25,10 @@ metrics! {
             "1 at the leader of shard 0 while a scheduled verification cannot read the destination";
         pub erasures_failing: Gauge => "backup_erasures_failing",
             "1 at the leader of shard 0 while it cannot store erasures with the backups";
+        pub removals_waiting: Gauge => "backup_removals_waiting",
+            "Revocations, bans and deletions that this node has not yet stored with the backups";
         pub awaits_promotion: Gauge => "restore_awaits_promotion",
-            "1 if the cluster was restored, has not replaced its source, and `restore.mode` is not `copy`";
+            "1 if the cluster was restored, and has not replaced its source";
         pub shares_location: Gauge => "restore_shares_location",
             "1 while a related cluster also writes to `backup.url` or `media.url`";
         running: Gauge => "backup_running", "1 while the cluster creates a backup";

@@ -12,6 +12,8 @@ mod integrity;
 mod load;
 mod manual;
 mod media;
+mod mounts;
+mod removals;
 mod retention;
 mod split;
 
@@ -40,6 +42,9 @@ use super::backend::Api;
 const KEY: &str = "an-encryption-key-for-the-tests-only";
 /// For a source that is stopped before its restore, which waits this long.
 const SHORT_LEASE: &str = "backup.lease_s=1";
+const REPLACEMENT: &str = "restore.mode=replacement";
+/// For a second store beside the first one.
+const UNRELATED: &str = "allow_empty_start=true";
 
 /// The files below a folder, without the leases, which change all the time.
 fn files_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
@@ -181,7 +186,10 @@ async fn backups_on_s3_outlive_its_failures_and_restore_one_node_into_three() ->
     fs::write(&secret, "wrong")?;
     manual.fails(&node, "chatctl backup create", 1, "credentials")?;
     let mut members = Members::new(1, 4)?;
-    let restore = format!("{settings}restore: {{url: '{}'}}\n", s3.url("production"));
+    let restore = format!(
+        "{settings}restore: {{url: '{}', mode: replacement}}\n",
+        s3.url("production")
+    );
     refuses_to_start(with_settings(members.standalone(), &restore), "credentials")?;
     fs::write(&secret, s3.secret_key())?;
     let output = manual.run(&node, "chatctl backup verify; chatctl backup status")?;

@@ -57,9 +57,6 @@ fn a_limit_and_a_suspension_hold_for_one_app_and_outlast_a_restart() {
     };
     node.kill();
     node.restart().unwrap();
-    until("the restarted node refuses the app", || {
-        shop.call("PUT", "/users/ann", &json!({})).0 == 403
-    });
     assert_eq!([send(&shop), send(&api)], [403, 200]);
     assert_eq!(shop.all("/users/ann/conversations").len(), 1);
     shop.post("/users/ann/search", json!({"query": "hello"}));

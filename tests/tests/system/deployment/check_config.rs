@@ -60,7 +60,8 @@ fn good_settings_pass_silently_while_their_ports_are_taken() -> Result<()> {
     assert_eq!(check(folder.path(), &[])?, (Some(0), String::new()));
     let dev = check(folder.path(), &["dev=true", "tls.certificate=", "tls.key="])?;
     assert_eq!(dev, (Some(0), String::new()));
-    let unread = check(folder.path(), &["backup.url=data", "restore.url=s3://chat"])?;
+    let backup = format!("backup.url={}", folder.path().join("data").display());
+    let unread = check(folder.path(), &[&backup, "restore.url=s3://chat"])?;
     assert_eq!(unread, (Some(0), String::new()));
     Ok(())
 }
@@ -133,6 +134,10 @@ fn an_upgrade_names_the_setting_that_a_changed_default_needs() -> Result<()> {
     ];
     assert_eq!(check_with(&decided)?, (Some(0), String::new()));
 
+    // A node that was never finalized has no file with its level.
+    fs::remove_file(old.join("CLUSTER"))?;
+    assert_eq!(check_with(&["data=old"])?.0, Some(2));
+
     // The operator's check pod has no data directory, and names the cluster's level.
     for (level, code) in [("6", 2), ("7", 0)] {
         let output = Command::new(binary("chatd")?)
@@ -145,6 +150,22 @@ fn an_upgrade_names_the_setting_that_a_changed_default_needs() -> Result<()> {
             ])
             .output()?;
         assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_relative_location_and_an_age_that_may_mean_months_are_mistakes() -> Result<()> {
+    let folder = complete(7443)?;
+    for (setting, cause) in [
+        ("backup.url=backups", "`backup.url` is a relative path"),
+        ("media.url=s3/chat", "`media.url` is a relative path"),
+        ("restore.url=./backups", "`restore.url` is a relative path"),
+        ("backup.max_age_s=6m", "such as 180d"),
+        ("restore.mode=auto", "copy or replacement"),
+    ] {
+        let (code, reasons) = check(folder.path(), &[setting])?;
+        assert!(code == Some(2) && reasons.contains(cause), "{reasons}");
     }
     Ok(())
 }

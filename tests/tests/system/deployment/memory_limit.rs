@@ -119,6 +119,8 @@ fn a_higher_setting_than_the_stored_shards_needs_no_more_memory() -> Result<()> 
         assert_eq!(call(api, "POST", "messages/batch", &batch())?.0, 200);
     }
     node.terminate()?;
+    // After an upgrade, nothing shows that the setting has changed.
+    std::fs::remove_file(node.data().join("SETTINGS"))?;
     *node.options_mut() = options(Some(&cgroup), &["cluster.shards=256"])?.0;
     node.restart()
 }

@@ -183,6 +183,8 @@ fn an_unused_number_of_shards_does_not_stop_a_node_without_a_checkpoint() -> Res
     let members = Members::new(4, 1)?;
     let mut node = Node::start_with(members.standalone())?;
     node.kill();
+    // After an upgrade, nothing shows that the setting has changed.
+    fs::remove_file(node.data().join("SETTINGS"))?;
     // The WAL of this node is too small for so many shards.
     node.launch_with(&["cluster.shards=1024"])?;
     node.wait_ready(TIMEOUT)

@@ -75,6 +75,7 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     )?;
     let mut survivor = old.remove(0);
     survivor.kill();
+    exits(offline(&survivor, confirm)?, 1, &["still runs"])?;
 
     // The others go on without the survivor, so their logs and their topology are ahead of its own.
     let (carol, _events) = old[0].connect("carol").await?;

@@ -294,6 +294,13 @@ pub(super) async fn forget_earlier_backups(
     caller
         .check_feature(Feature::Privacy)
         .map_err(|_| conflict(early.into()))?;
+    let standing = admin.parts.ownership.refresh(&caller).await;
+    if standing.map_err(refused)?.provenance.role().acts_as_copy() {
+        return Err(conflict(
+            "this cluster is a copy, so the earlier backups belong to its source: promote it first"
+                .into(),
+        ));
+    }
     let end = EndBackupJob {
         only_destination: Some(admin.backups.get().map_or(0, Destination::digest)),
         ..EndBackupJob::default()

@@ -1,6 +1,11 @@
 //! Tests that a restored cluster cannot harm its source, and that it replaces a source that has stopped.
 
-use std::{collections::BTreeMap, fs, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_admin::ClusterRole;
@@ -13,7 +18,7 @@ use chat_tests::{
 use serde_json::json;
 
 use super::{
-    SHORT_LEASE,
+    REPLACEMENT, SHORT_LEASE, UNRELATED,
     bucket::Bucket,
     erase, files_below, last_success,
     manual::{Manual, with_settings},
@@ -39,9 +44,7 @@ impl Source {
         let members = Members::new(1, 3)?;
         let manual = Manual::new(&members);
         let media = format!("media.url={}", members.folder().join("media").display());
-        let options = manual
-            .backing_up(&members)
-            .set(&[&media, "backup.media=true", lease]);
+        let options = manual.backing_up(&members).set(&[&media, lease]);
         let (node, api) = with_api(options.clone())?;
         for user in ["ann", "bob"] {
             upload(&manual, &node, user, "note.txt", user.as_bytes())?;
@@ -63,6 +66,10 @@ impl Source {
     /// The source's own settings, with those of a restore.
     fn restoring(&self, heading: &str) -> Options {
         with_settings(self.options.clone(), &self.manual.settings(heading))
+    }
+
+    fn replacing(&self) -> Options {
+        self.restoring("Restore").set(&[REPLACEMENT])
     }
 
     fn locations(&self) -> [PathBuf; 2] {
@@ -136,6 +143,14 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
         &source.node,
         &format!("chatctl --as bob media delete {}", file.id),
     )?;
+    let is_removal = |it: &PathBuf| {
+        it.to_str()
+            .is_some_and(|it| it.contains("/removals/") && !it.contains('#'))
+            && fs::read_to_string(it).is_ok_and(|it| it.contains(r#"{"file":"#))
+    };
+    until("the deletion is stored", || {
+        files_below(manual.folder()).is_ok_and(|it| it.iter().any(is_removal))
+    });
     let before = source.objects()?;
 
     let (mut copy, api) = with_api(source.restoring("Restore"))?;
@@ -155,7 +170,7 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
         &copy,
         &format!("cd {}; {download}", copy.folder().display()),
         1,
-        "was not deleted",
+        "it was deleted",
     )?;
     for job in ["create".to_owned(), format!("delete {backup}")] {
         manual.fails(&copy, &format!("chatctl backup {job}"), 1, "is a copy")?;
@@ -203,13 +218,13 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disaster_recovery_takes_over_by_itself_and_deletes_nothing_while_its_source_is_back()
+async fn a_replacement_takes_over_by_itself_and_deletes_nothing_while_its_source_is_back()
 -> Result<()> {
     let mut source = Source::start(LEASE)?;
     let backup = last_success(&source.node).await?.backup;
     upload(&source.manual, &source.node, "ann", "later.txt", b"later")?;
     source.node.kill();
-    let (mut new, api) = with_api(source.restoring("Restore").set(&[SHORT_LEASE]))?;
+    let (new, api) = with_api(source.replacing().set(&[SHORT_LEASE]))?;
     source.manual.run(&new, "chatctl backup create")?;
     erase(&api, "ann");
     until_removed(&api);
@@ -227,12 +242,7 @@ async fn a_disaster_recovery_takes_over_by_itself_and_deletes_nothing_while_its_
     source.node.kill();
     until_removed(&api);
     ensure!(source.files() == 0);
-
-    // A clone of these volumes is no copy either.
-    new.kill();
-    let mut clone = source.restoring("Rehearse a restore");
-    clone.data = Some(new.data().into());
-    super::refuses_to_start(clone, "was not restored as one")
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -257,7 +267,7 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
     advises(&copy, &["an erasure kept media files"])?;
 
     // An unrelated cluster shares the storage, and has a user of the same name.
-    let other = Node::start_with(source.options.clone())?;
+    let other = Node::start_with(source.options.clone().set(&[UNRELATED]))?;
     upload(manual, &other, "bob", "other.txt", b"other")?;
     until("all have leases", || {
         source.leases().is_ok_and(|it| it.len() == 6)
@@ -271,47 +281,7 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_later_files_of_a_source_without_leases_stay_through_two_restores_until_a_promotion()
--> Result<()> {
-    let mut source = Source::start(SHORT_LEASE)?;
-    let [files, aside] = ["media/files", "aside"].map(|it| source.members.folder().join(it));
-    let backed_up = files_below(&files)?;
-    upload(&source.manual, &source.node, "ann", "later.txt", b"later")?;
-    let later = files_below(&files)?
-        .into_iter()
-        .find(|it| !backed_up.contains(it))
-        .context("the upload has left no file")?;
-    source.node.kill();
-    // The restore finds neither a lease nor a file, and the source's upload arrives afterwards.
-    source.leases()?.iter().try_for_each(fs::remove_file)?;
-    fs::rename(&later, &aside)?;
-    fs::remove_dir_all(&files)?;
-    let (manual, (first, api)) = (&source.manual, with_api(source.restoring("Restore"))?);
-    first.wait_for_log("the search for the files of erased users is complete")?;
-    fs::rename(&aside, &later)?;
-    erase(&api, "ann");
-    until_removed(&api);
-    ensure!(role(&first).await? == ClusterRole::Owner && later.exists());
-    manual.run(&first, "chatctl backup create")?;
-    advises(&first, &["an erasure kept media files"])?;
-    until("both leases show the doubt", || {
-        let is_unconfirmed = |it: &&PathBuf| it.to_string_lossy().ends_with("-unconfirmed");
-        source
-            .leases()
-            .is_ok_and(|it| it.iter().filter(is_unconfirmed).count() == 2)
-    });
-    drop(first);
-
-    let second = Node::start_with(source.restoring("Restore"))?;
-    ensure!(role(&second).await? == ClusterRole::Unconfirmed && later.exists());
-    manual.run(&second, &manual.commands("Promote a copy"))?;
-    until("the promotion removes the file", || !later.exists());
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_that_may_not_read_leases_needs_a_mode_and_erases_later_files_from_a_bucket()
--> Result<()> {
+async fn a_replacement_that_may_not_read_leases_erases_later_files_from_a_bucket() -> Result<()> {
     let (members, bucket) = (Members::new(1, 1)?, Bucket::default());
     let (manual, backup) = (Manual::new(&members), bucket.serve(&members.token_file())?);
     let source = members
@@ -335,8 +305,7 @@ async fn a_restore_that_may_not_read_leases_needs_a_mode_and_erases_later_files_
     let restoring = source
         .set(&media.each_ref().map(String::as_str))
         .set(&["restore.url=s3://bucket"]);
-    super::refuses_to_start(restoring.clone(), "allow the folder `owners`")?;
-    let (mut new, api) = with_api(restoring.set(&["restore.mode=replacement"]))?;
+    let (mut new, api) = with_api(restoring.set(&[REPLACEMENT]))?;
     erase(&api, "bob");
     until_removed(&api);
     new.wait_for_log("the search for the files of erased users is complete")?;
@@ -351,63 +320,39 @@ async fn a_restore_that_may_not_read_leases_needs_a_mode_and_erases_later_files_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_source_without_leases_only_the_deletion_of_files_waits_for_a_promotion()
--> Result<()> {
-    let mut source = Source::start(LEASE)?;
-    source.node.kill();
-    source.leases()?.iter().try_for_each(fs::remove_file)?;
-    let (manual, before) = (&source.manual, source.objects()?);
-    let (copy, api) = with_api(source.restoring("Rehearse a restore"))?;
-    erase(&api, "ann");
-    until_removed(&api);
-    manual.fails(&copy, "chatctl backup create", 1, "is a copy")?;
-    ensure!(source.objects()? == before);
+async fn a_restore_beside_a_stopped_source_changes_nothing_until_it_is_promoted() -> Result<()> {
+    for has_leases in [true, false] {
+        let mut source = Source::start(SHORT_LEASE)?;
+        source.node.kill();
+        if !has_leases {
+            source.leases()?.iter().try_for_each(fs::remove_file)?;
+        }
+        let (manual, before) = (&source.manual, source.objects()?);
+        let (copy, api) = with_api(source.restoring("Restore"))?;
+        erase(&api, "ann");
+        until_removed(&api);
+        manual.fails(&copy, "chatctl backup create", 1, "chatctl cluster promote")?;
+        manual.fails(&copy, "chatctl backup forget-earlier", 1, "is a copy")?;
+        advises(&copy, &["until it is promoted", "chatctl cluster promote"])?;
+        ensure!(copy.metric("chatd_restore_awaits_promotion")? > 0.0);
+        ensure!(source.objects()? == before);
 
-    let (mut new, api) = with_api(source.restoring("Restore"))?;
-    manual.run(&new, "chatctl backup create")?;
-    upload(manual, &new, "cat", "new.txt", b"new")?;
-    // A clone of these volumes would call the receivers, so it cannot be declared a copy.
-    until("the role is noted", || new.data().join("OWNER").exists());
-    new.kill();
-    let mut clone = source.restoring("Rehearse a restore");
-    clone.data = Some(new.data().into());
-    super::refuses_to_start(clone, "was not restored as one")?;
-    new.restart()?;
-    erase(&api, "ann");
-    new.wait_for_log("another cluster may use them")?;
-    advises(
-        &new,
-        &["may still use its media files", "chatctl cluster promote"],
-    )?;
-    // The source turns out to run, and writes leases now.
-    let of_source = || {
-        let leases = source.leases().unwrap_or_default().into_iter();
-        Vec::from_iter(leases.filter(|it| it.to_string_lossy().ends_with("-owner")))
-    };
-    let mut returned = source.options.clone();
-    returned.data = Some(source.node.data().into());
-    let mut returned = Node::start_with(returned)?;
-    until("the source renews its leases", || of_source().len() == 2);
-    manual.fails(&new, "chatctl cluster promote --yes", 1, "has not expired")?;
-    ensure!(source.files() == 3);
-    returned.kill();
-    of_source().iter().try_for_each(fs::remove_file)?;
-    manual.run(&new, &manual.commands("Promote a copy"))?;
-    until_removed(&api);
-    ensure!(source.files() == 2);
+        manual.run(&copy, &manual.commands("Promote a copy"))?;
+        manual.run(&copy, "chatctl backup create")?;
+        until("the erased user's file is removed", || source.files() == 1);
+    }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_three_nodes_uses_locations_of_its_own_and_its_backups_restore_as_copies()
--> Result<()> {
+async fn a_copy_of_three_nodes_uses_locations_of_its_own() -> Result<()> {
     let mut source = Source::start(SHORT_LEASE)?;
     let [backups, media] = ["own-backups", "own-media"].map(|it| source.members.folder().join(it));
     let own = [
         format!("backup.url={}", backups.display()),
         format!("media.url={}", media.display()),
     ];
-    let (manual, alone) = (&source.manual, source.members.standalone());
+    let manual = &source.manual;
     source.members.options = with_settings(
         source.members.options.clone(),
         &manual.settings("Rehearse a restore"),
@@ -420,9 +365,6 @@ async fn a_copy_of_three_nodes_uses_locations_of_its_own_and_its_backups_restore
     }
     ensure!(files_below(&media.join("files"))?.len() == 5);
     manual.run(&nodes[1], "chatctl backup create")?;
-    drop(nodes);
-    let second = Node::start_with(alone.set(&[&format!("restore.url={}", backups.display())]))?;
-    ensure!(role(&second).await? == ClusterRole::Copy);
     Ok(())
 }
 
@@ -437,10 +379,6 @@ async fn a_disk_snapshot_that_starts_beside_its_source_is_a_copy() -> Result<()>
         data: Some(snapshot.clone()),
         ..source.options.clone()
     };
-    super::refuses_to_start(
-        options.clone().set(&["restore.mode=copy"]),
-        "was not restored",
-    )?;
     let (mark, before) = (source.manual.commands("Disk snapshots"), source.objects()?);
     source.manual.run(
         &source.node,
@@ -457,19 +395,24 @@ async fn a_disk_snapshot_that_starts_beside_its_source_is_a_copy() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_is_renewed_in_a_bucket_that_refuses_overwrites() -> Result<()> {
+async fn a_lease_in_a_bucket_is_renewed_without_overwriting_it() -> Result<()> {
     let (members, bucket) = (Members::new(1, 1)?, Bucket::default());
     let settings = bucket.serve(&members.token_file())?;
     let options = members
         .standalone()
         .set(&settings.each_ref().map(String::as_str))
         .set(&[LEASE]);
-    bucket.state().is_locked = true;
     let mut source = Node::start_with(options.clone())?;
+    until("the lease is renewed", || {
+        !bucket.keys("renewals/").is_empty()
+    });
+    let is_write = |it: &&String| it.starts_with("PUT owners/");
+    ensure!(bucket.state().requests.iter().filter(is_write).count() == 1);
+    bucket.state().is_locked = true;
     Manual::new(&members).run(&source, "chatctl backup create")?;
-    until("the lease is written", || bucket.keys("owners/").len() == 1);
-    let copy = Node::start_with(options.set(&["restore.url=s3://bucket"]))?;
-    ensure!(role(&copy).await? == ClusterRole::Copy);
+    let new = Node::start_with(options.set(&["restore.url=s3://bucket", REPLACEMENT]))?;
+    ensure!(role(&new).await? == ClusterRole::Successor);
+    drop(new);
 
     let old = bucket.keys("owners/")[0].replace("owners/", "renewals/") + "/7/4200000";
     bucket.state().objects.insert(old.clone(), Vec::new());
@@ -493,12 +436,8 @@ async fn one_settings_file_serves_the_first_start_a_restart_and_a_lost_disk() ->
     );
     super::refuses_to_start(options.clone(), "that it is mounted")?;
     fs::create_dir(manual.folder())?;
-    for setting in [
-        "restore.mode=copy",
-        "restore.backup=20200101T000000Z-00000000",
-    ] {
-        super::refuses_to_start(options.clone().set(&[setting]), "holds no backup")?;
-    }
+    let named = "restore.backup=20200101T000000Z-00000000";
+    super::refuses_to_start(options.clone().set(&[named]), "holds no backup")?;
     let (mut node, api) = with_api(options.clone())?;
     api.post("/messages", message("ann", "bob", "backed up"));
     manual.run(&node, "chatctl backup create")?;
@@ -527,24 +466,42 @@ async fn one_settings_file_serves_the_first_start_a_restart_and_a_lost_disk() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replacement_waits_for_its_source() -> Result<()> {
-    let mut source = Source::start(LEASE)?;
-    let new = Node::start_with(
-        source
-            .restoring("Restore")
-            .set(&["restore.mode=replacement"]),
-    )?;
+async fn a_replacement_waits_for_its_source_also_while_its_own_share_is_not_mounted() -> Result<()>
+{
+    let mut source = Source::start("backup.lease_s=4")?;
+    let [mount, empty] = ["mount", "empty"].map(|it| source.members.folder().join(it));
+    let point_at = |target: &Path| {
+        symlink(target, mount.with_extension("new"))?;
+        fs::rename(mount.with_extension("new"), &mount)
+    };
+    fs::create_dir(&empty)?;
+    point_at(source.members.folder())?;
+    let urls = [
+        ("backup", "destination"),
+        ("restore", "destination"),
+        ("media", "media"),
+    ]
+    .map(|(section, name)| format!("{section}.url={}", mount.join(name).display()));
+    let mut new = Node::start_with(source.replacing().set(&urls.each_ref().map(String::as_str)))?;
     ensure!(role(&new).await? == ClusterRole::Successor);
+    // After a restart the node does not even remember the lease.
+    new.kill();
+    fs::create_dir(empty.join("destination"))?;
+    point_at(&empty)?;
+    new.restart()?;
+    new.wait_for_log("holds nothing of the source")?;
+    ensure!(role(&new).await? == ClusterRole::Successor);
+    point_at(source.members.folder())?;
     source.node.kill();
     new.wait_for_log("has replaced its source")?;
     source.manual.run(&new, "chatctl backup create").map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_erasures_of_a_rehearsal_during_an_outage_do_not_reach_a_later_restore() -> Result<()> {
+async fn the_erasures_of_an_abandoned_replacement_do_not_reach_a_later_restore() -> Result<()> {
     let mut source = Source::start(SHORT_LEASE)?;
     source.node.kill();
-    let (rehearsal, api) = with_api(source.restoring("Restore"))?;
+    let (rehearsal, api) = with_api(source.replacing())?;
     erase(&api, "cat");
     source.manual.run(&rehearsal, "chatctl backup create")?;
     drop(rehearsal);

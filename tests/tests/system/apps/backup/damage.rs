@@ -93,6 +93,7 @@ async fn a_restore_loses_only_the_shards_that_are_named_and_damaged() -> Result<
         serde_json::json!({"create_groups": false}),
     );
     manual.run(&old, "chatctl backup create")?;
+    let named = format!("restore.backup={}", last_success(&old).await?.backup);
     drop(old);
     for shard in ["0002", "0003"] {
         corrupt(&objects(&manual, &format!("/segments/{shard}/"))[0])?;
@@ -140,7 +141,7 @@ async fn a_restore_loses_only_the_shards_that_are_named_and_damaged() -> Result<
 
     // Shard 1 is named too, and is intact.
     members.options = with_settings(members.options.clone(), &manual.settings("Accept a loss"))
-        .set(&["restore.accept_loss=1,2,3"]);
+        .set(&[&named, "restore.accept_loss=1,2,3"]);
     let nodes = members.bootstrap(3).await?;
     ensure!(
         nodes
@@ -159,6 +160,7 @@ async fn a_restore_stops_at_an_erasure_that_is_lost_or_was_never_stored() -> Res
     let settings = manual.settings("Encrypt backups");
     let (mut node, api) = with_api(with_settings(members.standalone(), &settings))?;
     manual.run(&node, "chatctl backup create")?;
+    let named = format!("restore.backup={}", last_success(&node).await?.backup);
     erase(&api, "ann");
     until("the erasure is counted", || {
         !objects(&manual, "/erasure-count/1").is_empty()
@@ -186,7 +188,9 @@ async fn a_restore_stops_at_an_erasure_that_is_lost_or_was_never_stored() -> Res
     node.kill();
     fs::write(manual.keys_file(), KEY)?;
     refuses_to_start(restoring.clone(), "add `erasures` to `restore.accept_loss`")?;
-    let (new, api) = with_api(restoring.set(&["restore.accept_loss=erasures"]))?;
+    let accepting = restoring.set(&["restore.accept_loss=erasures", super::REPLACEMENT]);
+    refuses_to_start(accepting.clone(), "named by its ID")?;
+    let (new, api) = with_api(accepting.set(&[&named]))?;
     ensure!(api.all("/erasures").len() == 1);
     ensure_contains!(new.log(), "erased users may return");
     manual.run(&new, "chatctl backup create; chatctl backup verify")?;
@@ -207,6 +211,7 @@ async fn no_replica_starts_empty_if_a_repair_lets_another_one_restore_the_shard(
     let (old, api) = with_api(manual.backing_up(&members))?;
     api.post("/messages", message("ann", "bob", "hello"));
     manual.run(&old, "chatctl backup create")?;
+    let named = format!("restore.backup={}", last_success(&old).await?.backup);
     drop(old);
     let piece = objects(&manual, "/segments/0001/").remove(0);
     let intact = fs::read(&piece)?;
@@ -214,7 +219,8 @@ async fn no_replica_starts_empty_if_a_repair_lets_another_one_restore_the_shard(
     members.options = with_settings(
         members.options.clone(),
         &manual.settings("Rehearse a restore"),
-    );
+    )
+    .set(&[&named]);
     let mut nodes = vec![members.waiting(2).await?];
     members.options = members.options.clone().set(&["restore.accept_loss=1"]);
     nodes.extend([members.waiting(0).await?, members.waiting(1).await?]);

@@ -126,11 +126,7 @@ async fn a_file_is_not_given_up_while_its_last_copy_needs_a_missing_key() -> Res
     manual.fails(&node, "chatctl backup create", 1, "chatctl backup delete")?;
     let last = last_success(&node).await?.backup;
     manual.run(&node, &format!("chatctl backup delete {last}"))?;
-    ensure_contains!(
-        manual.run(&node, "chatctl backup create 2>&1")?,
-        "1 media file"
-    );
-    Ok(())
+    manual.fails(&node, "chatctl backup create", 5, "1 media file")
 }
 
 #[tokio::test(flavor = "multi_thread")]

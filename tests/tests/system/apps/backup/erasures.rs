@@ -14,7 +14,7 @@ use chat_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{SHORT_LEASE, files_below, integrity::corrupt};
+use super::{REPLACEMENT, SHORT_LEASE, UNRELATED, files_below, integrity::corrupt};
 use crate::apps::backend::{Api, message, one_node, text};
 
 /// The messages that bob has with a user, as one text.
@@ -111,7 +111,7 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
     });
     api.chatctl(&node, &["backup", "create"]);
 
-    let (unrelated, its_api) = one_node(folder, &[SHORT_LEASE, &backup]);
+    let (unrelated, its_api) = one_node(folder, &[SHORT_LEASE, &backup, UNRELATED]);
     its_api.put("/users/dan", json!({}));
     its_api.chatctl(&unrelated, &["user", "erase", "dan", "--messages", "--yes"]);
     until("the erasure of an unrelated cluster is stored", || {
@@ -127,7 +127,7 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
             list.is_some()
         });
         node.kill();
-        (node, api) = one_node(folder, &[SHORT_LEASE, &backup, &restore]);
+        (node, api) = one_node(folder, &[SHORT_LEASE, &backup, &restore, REPLACEMENT]);
         for (at, (name, id)) in people.iter().zip(&ids).enumerate() {
             let is_there = conversation(&api, id).contains(&format!("from-{name}"));
             assert_eq!(is_there, at >= erased, "{name} after {erased} erasures");
@@ -172,7 +172,7 @@ fn a_receipt_waits_for_the_objects_that_an_ancestor_has_not_removed() {
     let left = piece.unwrap().with_extension("99");
     fs::write(&left, "a piece of the expired backup").unwrap();
 
-    let (new, api) = one_node(folder, &[SHORT_LEASE, &backup, &restore]);
+    let (new, api) = one_node(folder, &[SHORT_LEASE, &backup, &restore, REPLACEMENT]);
     api.chatctl(&new, &["backup", "create"]);
     assert_eq!(stage(&api), "purged");
     fs::remove_file(left).unwrap();

@@ -50,7 +50,11 @@ async fn the_requests_of_a_backup_follow_what_changed_until_damage_is_found() ->
     manual.run(&node, CREATE)?;
     let mut requests = std::mem::take(&mut bucket.state().requests);
     // A new leader looks at the erasures once, at a time of its own, and the lease has its own schedule.
-    requests.retain(|it| !it.contains("/erasure") && !it.contains(" owners/"));
+    requests.retain(|it| {
+        !["/erasure", " owners/", " renewals/"]
+            .iter()
+            .any(|text| it.contains(text))
+    });
     let count = |text: &str| requests.iter().filter(|it| it.contains(text)).count();
     let new = bucket.keys("/segments/").len() - before;
     ensure!(

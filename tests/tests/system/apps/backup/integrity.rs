@@ -134,8 +134,7 @@ async fn latest_follows_a_restored_cluster_and_never_chooses_between_two() -> Re
     manual.run(&old, "chatctl backup create")?;
     let first = last_success(&old).await?.backup;
     old.kill();
-    let settings = manual.folder_settings();
-    let new = Node::start_with(with_settings(manual.restoring(&members), &settings))?;
+    let new = Node::start_with(manual.replacing(&members))?;
     ensure_contains!(new.log(), "restoring a backup", &first, "created");
     manual.fails(
         &new,
@@ -157,7 +156,7 @@ async fn latest_follows_a_restored_cluster_and_never_chooses_between_two() -> Re
     }
 
     // A manifest without ancestors, as an older version writes it, replaces no other cluster's.
-    let other = Node::start_with(manual.backing_up(&members))?;
+    let other = Node::start_with(manual.backing_up(&members).set(&[super::UNRELATED]))?;
     manual.run(&other, "chatctl backup create")?;
     advises(&other, &["holds the backups of another cluster"])?;
     let newest = last_success(&other).await?.backup;
@@ -205,10 +204,7 @@ async fn deleting_the_backups_of_an_ancestor_can_be_repeated_and_leaves_nothing(
     manual.run(&old, "chatctl backup create")?;
     let second = last_success(&old).await?.backup;
     drop(old);
-    let new = Node::start_with(with_settings(
-        manual.restoring(&members),
-        &manual.folder_settings(),
-    ))?;
+    let new = Node::start_with(manual.replacing(&members))?;
     let orphan = pieces(&manual)?[0].with_extension("99");
     let cluster = orphan.ancestors().nth(3).context("no cluster")?;
     let manifest = cluster.join(format!("backups/{second}.json"));

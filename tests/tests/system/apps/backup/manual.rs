@@ -86,6 +86,11 @@ impl Manual {
         with_settings(members.standalone(), &self.blocks("Restore", "yaml")[0])
     }
 
+    /// Like [`Self::restoring`], for a node that replaces its source and backs up to the same folder.
+    pub(super) fn replacing(&self, members: &Members) -> Options {
+        with_settings(self.restoring(members), &self.folder_settings()).set(&[super::REPLACEMENT])
+    }
+
     /// The options of a standalone node that backs up to the folder.
     pub(super) fn backing_up(&self, members: &Members) -> Options {
         with_settings(members.standalone(), &self.folder_settings())

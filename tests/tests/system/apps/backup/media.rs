@@ -12,12 +12,7 @@ use chat_tests::{
     wait::{TIMEOUT, until},
 };
 
-use super::{
-    files_below,
-    integrity::corrupt,
-    last_success,
-    manual::{Manual, with_settings},
-};
+use super::{files_below, integrity::corrupt, last_success, manual::Manual};
 use crate::apps::backend::one_node;
 
 /// Uploads a file as a user.
@@ -46,10 +41,7 @@ pub(super) fn files(node: &Node) -> Result<Vec<Vec<u8>>> {
 async fn media_files_are_copied_once_verified_restored_and_expired() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);
-    let node = Node::start_with(with_settings(
-        members.standalone(),
-        &manual.settings("Media files"),
-    ))?;
+    let node = Node::start_with(manual.backing_up(&members))?;
     let large: Vec<u8> = (0..=250).cycle().take((4 << 20) + 7).collect();
     upload(&manual, &node, "ann", "large.bin", &large)?;
     upload(&manual, &node, "ann", "note.txt", b"Lunch is at noon.")?;
@@ -98,12 +90,11 @@ async fn media_files_are_copied_once_verified_restored_and_expired() -> Result<(
 async fn a_restored_cluster_takes_a_lost_file_from_the_backups_of_its_ancestor() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);
-    let settings = manual.settings("Media files");
-    let old = Node::start_with(with_settings(members.standalone(), &settings))?;
+    let old = Node::start_with(manual.backing_up(&members))?;
     upload(&manual, &old, "ann", "note.txt", b"note")?;
     manual.run(&old, "chatctl backup create")?;
     drop(old);
-    let new = Node::start_with(with_settings(manual.restoring(&members), &settings))?;
+    let new = Node::start_with(manual.replacing(&members))?;
     fs::remove_file(&files_below(&new.data().join("media/files"))?[0])?;
     manual.run(&new, "chatctl backup create; chatctl backup verify")?;
     ensure!(admin(&new).backup_report().await?.missing_media_files == 0);
@@ -115,7 +106,7 @@ async fn a_copy_stays_while_media_is_off_and_expires_with_a_warning_without_back
 -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);
-    let mut node = Node::start_with(manual.backing_up(&members).set(&["backup.media=true"]))?;
+    let mut node = Node::start_with(manual.backing_up(&members))?;
     upload(&manual, &node, "ann", "note.txt", b"note")?;
     manual.run(&node, "chatctl backup create")?;
     let lost = files_below(&node.data().join("media/files"))?.remove(0);
@@ -147,7 +138,7 @@ fn name(path: &std::path::Path) -> &str {
 async fn lost_files_are_reported_and_a_restore_lists_what_it_cannot_recover() -> Result<()> {
     let members = Members::new(2, 1)?;
     let manual = Manual::new(&members);
-    let node = Node::start_with(manual.backing_up(&members).set(&["backup.media=true"]))?;
+    let node = Node::start_with(manual.backing_up(&members))?;
     for user in ["ann", "bob", "cat", "dan"] {
         upload(&manual, &node, user, "note.txt", b"note")?;
     }
@@ -155,7 +146,7 @@ async fn lost_files_are_reported_and_a_restore_lists_what_it_cannot_recover() ->
     fs::remove_file(&stored[0])?;
     fs::write(&stored[1], "")?;
     let warning = "2 media files are missing";
-    ensure_contains!(manual.run(&node, "chatctl backup create 2>&1")?, warning);
+    manual.fails(&node, "chatctl backup create", 5, warning)?;
     advises(&node, &[warning])?;
     ensure_contains!(
         admin(&node).metrics().await?.text,
@@ -218,7 +209,6 @@ async fn a_restored_bucket_has_the_headers_and_no_file_of_a_user_who_was_erased_
                 "media.s3_secret_key_file={}",
                 s3.secret_key_file().display()
             ),
-            "backup.media=true".into(),
             super::SHORT_LEASE.into(),
         ];
         one_node(folder.path(), &settings.each_ref().map(String::as_str))

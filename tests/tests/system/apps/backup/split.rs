@@ -20,7 +20,7 @@ async fn backups_from_before_and_after_a_doubling_are_restored_and_deleted() -> 
     // From two shards on, a doubled map differs from a new one of the same size.
     let mut members = Members::new(2, 1)?;
     let manual = Manual::new(&members);
-    members.options = with_settings(members.options.clone(), &manual.settings("Media files"));
+    members.options = with_settings(members.options.clone(), &manual.folder_settings());
     let media = members.folder().join("media");
     fs::create_dir(&media)?;
     let plain = members.options.clone();
@@ -71,7 +71,7 @@ async fn backups_from_before_and_after_a_doubling_are_restored_and_deleted() -> 
     let node = Node::start_with(
         members
             .standalone()
-            .set(&[&format!("restore.backup={first}")]),
+            .set(&[&format!("restore.backup={first}"), super::REPLACEMENT]),
     )?;
     load::is_restored(&node, &before).await?;
     manual.run(

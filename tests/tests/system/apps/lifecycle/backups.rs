@@ -19,27 +19,26 @@ impl Life {
         self.site.run("backup verify").map(drop)
     }
 
-    /// Checks that a backup from before a procedure restores after it, as a declared copy.
+    /// Checks that a backup from before a procedure restores after it, as a copy.
     pub(super) fn across_a_backup(&mut self, procedure: fn(&mut Self) -> Result<()>) -> Result<()> {
         self.site.run("backup create")?;
         procedure(self)?;
         let source = self.site.setting("restore.url", "backups");
-        let node = Node::start_with(
-            self.site
-                .standalone(REHEARSAL_SLOT)
-                .set(&[&source, "restore.mode=copy"]),
-        )?;
+        let node = Node::start_with(self.site.standalone(REHEARSAL_SLOT).set(&[&source]))?;
         self.content
             .check(&self.site.access_to(&node, REHEARSAL_SLOT))
             .map(drop)
     }
 
-    /// The hash of every backup object and media file. The owner keeps renewing its leases.
+    /// The hash of every backup object and media file. The owner keeps renewing its leases, and storing its removals.
     fn locations(&self) -> Result<BTreeMap<PathBuf, blake3::Hash>> {
         let mut hashes = BTreeMap::new();
         for folder in ["backups", "media"].map(|it| self.site.path(it)) {
             for path in files_below(&folder)? {
-                if !path.starts_with(folder.join("owners")) {
+                let cluster = path.ancestors().nth(3).unwrap_or(&folder);
+                let is_owners_removal =
+                    path.starts_with(cluster.join("removals")) && cluster.join("backups").exists();
+                if !is_owners_removal && !path.starts_with(folder.join("owners")) {
                     hashes.insert(path.clone(), blake3::hash(&fs::read(path)?));
                 }
             }
@@ -98,6 +97,7 @@ impl Life {
         }
         site.settle()?;
         self.content.check(&site.access())?;
+        site.run("cluster promote --yes")?;
         site.run("cluster retention --resume --yes").map(drop)
     }
 

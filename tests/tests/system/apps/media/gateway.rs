@@ -87,6 +87,8 @@ async fn forward(
         let mut deleted = deleted.lock().unwrap();
         if path == "/storage/v1/b/chat/o" && query(&head).any(|it| it == "softDeleted=true") {
             return list_soft_deleted(&head, deleted.as_ref());
+        } else if path == "/storage/v1/b/chat/o" && query(&head).any(|it| it == "versions=true") {
+            return Ok(Response::new("{}".into()));
         } else if let Some(deleted) = deleted.as_mut().filter(|_| head.method == Method::DELETE) {
             if path.contains("/deleted/") && deleted.contains(YOUNG_MARKERS) {
                 return Ok(Response::builder().status(403).body(Full::default())?);
