@@ -9,6 +9,7 @@ pub mod compaction;
 mod cut;
 mod delivery;
 pub mod dispatch;
+pub mod file_sweep;
 mod host;
 pub(crate) mod interface;
 mod leader;

@@ -16,7 +16,7 @@
 //! - The entries that leave are consecutive, and begin after the last confirmed one.
 
 use bytes::Bytes;
-use chat_proto::{error::Code, ids::ShardId};
+use chat_proto::{error::Code, ids::ShardId, media::Address};
 use logstore_types::key::Key;
 use prost::Message as _;
 use smallvec::SmallVec;
@@ -44,6 +44,8 @@ pub(crate) struct Outboxes {
     /// The state of each outbox, sorted by destination.
     states: SmallVec<(ShardId, OutboxState), 1>,
     limit_bytes: u64,
+    /// The value of [`OutboxEffect::has_counted_files`] for the entries with the command's body.
+    has_counted_files: bool,
 }
 
 impl Outboxes {
@@ -70,6 +72,8 @@ impl Outboxes {
             incarnation,
             states,
             limit_bytes: shard.outbox_bytes(),
+            has_counted_files: shard.context.rules.counts_file_references()
+                && Address::all_in(shard.context.body).next().is_some(),
         })
     }
 
@@ -145,6 +149,7 @@ impl Outboxes {
             sum_bytes: u64::MAX,
             effect: Some(OutboxEffect {
                 effect: Some(effect),
+                has_counted_files: self.has_counted_files && body.is_some(),
             }),
         };
         let bytes =

@@ -110,7 +110,7 @@ impl Media {
         if let Some(file) = rows.files.pop_if(|it| self.is_gone(it) && !it.is_withdrawn) {
             let step = match file.state() {
                 MediaState::Deleting => MediaStep::Delete(()),
-                _ => MediaStep::Withdraw(()),
+                _ => MediaStep::WithdrawUnused(file.used_ms),
             };
             self.remove(&file, step).await?;
             rows = self.rows(user, create.id).await?;

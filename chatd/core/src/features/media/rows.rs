@@ -100,7 +100,7 @@ pub(crate) struct Referred {
     /// The addresses, with 32 bytes each.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) addresses: Bytes,
-    /// The user who has written the message or set the picture, or 0 for the backend and for data.
+    /// The user who has written the message, or 0 for a stored value.
     #[prost(fixed64, tag = "2")]
     pub(crate) author: u64,
     /// The log index at which the row was last written.

@@ -7,7 +7,8 @@ use chat_proto::{
     frame::{self, event::What},
     ids::{ConversationId, GroupId, MsgId, UserId},
     limits::EVENT_BATCH_BYTES,
-    limits::MESSAGE_FILES,
+    limits::{MESSAGE_FILES, NAMED_FILES},
+    media::Address,
     overlay::placeholder,
 };
 use prost::Message as _;
@@ -211,7 +212,12 @@ pub(crate) fn evidence(
         let urls = Vec::from_iter(files.flat_map(|it| [&it.url, &it.thumbnail_url]));
         // A report keeps a limited number of files, so those that the SDKs show come first.
         let shown = urls.iter().filter_map(|it| find_last_address(it));
-        for address in shown.chain(urls.iter().filter_map(|it| find_address(it))) {
+        let (others, encoded) = (
+            urls.iter().filter_map(|it| find_address(it)),
+            prost::Message::encode_to_vec(content),
+        );
+        let linked = Address::all_in(&encoded).take(NAMED_FILES);
+        for address in shown.chain(others).chain(linked) {
             let address = address.to_string();
             if !report.files.contains(&address) {
                 report.files.push(address);

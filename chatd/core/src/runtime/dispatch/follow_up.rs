@@ -31,11 +31,15 @@ pub(crate) fn react_to_facts(
     if counts_references {
         uses::follow(shard, command, &references, changes)?;
     }
+    let is_counted = match command {
+        Command::Deliver(it) => it.has_counted_files(),
+        _ => counts_references,
+    };
     let mut entries = Vec::new();
     for at in 0..changes.facts.len() {
         let fact = changes.facts[at];
         index_fact(shard, command, &fact, &references, changes)?;
-        if !counts_references && references.file_urls().next().is_some() {
+        if !is_counted && references.file_urls().next().is_some() {
             let is_origin = at == 0 && !matches!(command, Command::Deliver(_));
             entries.extend(lifetime::bind_message(
                 shard,

@@ -26,10 +26,9 @@ pub(crate) fn apply_entry(
 ) -> Stepped<()> {
     let effect = deliver.effect.as_ref().and_then(|e| e.effect.as_ref());
     apply_effect(shard, deliver, effect, changes)?;
-    match effect.filter(|_| shard.context.rules.counts_file_references()) {
-        Some(effect) => media::apply::uses::follow_entry(shard, effect, changes),
-        None => Ok(()),
-    }
+    effect.map_or(Ok(()), |it| {
+        media::apply::uses::follow_entry(shard, it, deliver.has_counted_files(), changes)
+    })
 }
 
 fn apply_effect(

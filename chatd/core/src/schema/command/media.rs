@@ -154,7 +154,7 @@ pub enum MediaStep {
     /// Begins the removal as soon as no report names the file. It needs feature level 5.
     #[prost(message, tag = "9")]
     Withdraw(()),
-    /// Like `Withdraw`, if this is still the file's `used_ms`. Only feature level 6 writes it.
+    /// Like `Withdraw`, if this is still the file's `used_ms` and it has no references. It needs feature level 6.
     #[prost(uint64, tag = "10")]
     WithdrawUnused(u64),
 }

@@ -41,6 +41,10 @@ pub struct Deliver {
 }
 
 impl Deliver {
+    pub(crate) fn has_counted_files(&self) -> bool {
+        self.effect.as_ref().is_some_and(|it| it.has_counted_files)
+    }
+
     /// The sender, if this entry is a sent copy, or the copy of an author's own operation.
     pub(crate) fn sent_copy_of(&self) -> Option<chat_proto::ids::UserId> {
         match self.effect.as_ref()?.effect.as_ref()? {
@@ -80,6 +84,10 @@ pub struct OutboxEffect {
         tags = "1, 2, 3, 20, 21, 30, 44, 50, 60, 61, 62, 70, 71, 72, 90, 91, 92, 93"
     )]
     pub effect: Option<Effect>,
+    /// The entry's body names files, and the source counts its copies. Shards reach feature level 7 one by one, so the
+    /// destination cannot tell that from its own rules.
+    #[prost(bool, tag = "200")]
+    pub has_counted_files: bool,
 }
 
 /// The kinds of outbox entry.

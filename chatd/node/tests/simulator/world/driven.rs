@@ -395,6 +395,12 @@ impl World {
     }
 }
 
+impl chatd_core::runtime::file_sweep::Service for Driven<'_> {
+    async fn call_shard(&self, shard: ShardId, call: Call) -> Result<Reply, Refusal> {
+        self.service(shard, call).await
+    }
+}
+
 impl Cluster for Driven<'_> {
     fn shards(&self) -> Vec<ShardId> {
         self.map().shards().collect()

@@ -84,6 +84,9 @@ fn a_reported_file_frees_its_id_and_its_quota_like_any_deleted_one() {
     );
     let [mut ann, mut mal] = ["ann", "mal"].map(|it| User::connect(&node, it, 1));
     let first = mal.upload(&node, 7, json!({}));
+    let link = json!({"content": {"text": format!("see {first}")}});
+    let linked = mal.send(&json!("ann"), link);
+    ann.must("report", json!({"conversation": mal.id, "msgId": linked}));
     let message = mal.send(&json!("ann"), media(&first));
     ann.must("report", json!({"conversation": mal.id, "msgId": message}));
     ann.say(&json!("mal"), "reported");
@@ -91,14 +94,23 @@ fn a_reported_file_frees_its_id_and_its_quota_like_any_deleted_one() {
     mal.must("mediaDelete", json!({"id": "7"}));
     let second = mal.upload(&node, 7, json!({}));
     assert!(exists(&node, &second) && !exists(&node, &first));
-    let report = api.get("/reports")["items"][0].take();
+    let mut reports = api.all("/reports");
+    reports.sort_by_key(|it| it["content"]["media"].is_null());
+    let report = &reports[0];
     let evidence = text(&report["content"]["media"]["url"]);
     assert!(exists(&node, evidence));
-    api.ok(
-        "DELETE",
-        &format!("/reports/{}", text(&report["id"])),
-        Value::Null,
-    );
+    for report in &reports {
+        // An outbox keeps its order, so the earlier resolution has arrived once a sent copy has.
+        let marker = format!("before {}", text(&report["id"]));
+        ann.say(&json!("mal"), &marker);
+        ann.wait_for_text(&marker);
+        assert!(exists(&node, evidence));
+        api.ok(
+            "DELETE",
+            &format!("/reports/{}", text(&report["id"])),
+            Value::Null,
+        );
+    }
     until("the evidence is gone", || !exists(&node, evidence));
     assert!(exists(&node, &second));
 }

@@ -20,7 +20,7 @@ use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::fact::{Change, Fact, Outcome, References};
 
-/// The files of a deleted group that one command releases, and the most that it reads. The end of each releases further ones.
+/// The files without references that one command releases of a deleted group, and the most that it reads. The end of each releases further ones.
 const RELEASED_AT_ONCE: usize = 64;
 const READ_AT_ONCE: usize = 4 * RELEASED_AT_ONCE;
 
@@ -117,7 +117,7 @@ pub(crate) fn release(
             && old.used_ms <= MsgId(through).unix_ms()
         {
             update(shard, &old, changes, |it| it.used_ms = ENDED_MS);
-            left -= 1;
+            left -= usize::from(old.references == 0);
         }
         if left == 0 {
             break;

@@ -1,6 +1,8 @@
 //! Counts the references to a file, at the shard of its user. Each has a row, so a repeated removal after a restore cannot
 //! take another reference away.
 
+use chat_proto::ids::GroupId;
+
 use super::update;
 use crate::features::media::rows::{decode_addresses, file_key, reference_key};
 use crate::schema::command::file_references::{FileReferences, ReferenceChange};
@@ -36,8 +38,12 @@ pub(crate) fn count(
             file.references =
                 (file.references).saturating_add_signed(if is_added { 1 } else { -1 });
             match change {
-                // The references replace what the upload has declared.
-                ReferenceChange::AddedByUploader if file.is_counted => {
+                // A reference in the declared group replaces the declaration, which may stand for a message without one.
+                ReferenceChange::AddedByUploader
+                    if file.is_counted
+                        && (file.used_ms == 0
+                            || GroupId(file.group).key().0 == entry.referrer.home) =>
+                {
                     (file.used_ms, file.group) = (ENDED_MS, 0);
                 }
                 ReferenceChange::AddedByOther if file.used_ms == 0 => file.may_expire = false,

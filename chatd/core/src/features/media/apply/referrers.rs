@@ -66,6 +66,11 @@ pub(super) fn set(
         return old.map_or(Ok(()), |old| end(shard, referrer, &old, changes));
     }
     let mut row = old.unwrap_or_else(|| first_row(shard, referrer, written, changes));
+    // A repeated import stores a direct message again once the receiver's copy has expired.
+    let is_stored = matches!(written, Written::Message { version, .. } if version == referrer.id);
+    if is_stored && referrer.sender != 0 && !row.readers.contains(&referrer.home) {
+        row.readers.push(referrer.home);
+    }
     let before: BTreeSet<_> = decode_addresses(&row.addresses).collect();
     (row.addresses, row.position) = (encode_addresses(&named), shard.context.position);
     changes.put(referrer_key(&referrer), &row);

@@ -174,6 +174,7 @@ fn lose_direct_copy(shard: &View<'_>, copy: &Target, changes: &mut Changes) -> S
 pub(crate) fn follow_entry(
     shard: &View<'_>,
     effect: &Effect,
+    has_counted_files: bool,
     changes: &mut Changes,
 ) -> Stepped<()> {
     let (conversation, sender, id, version) = match effect {
@@ -183,13 +184,17 @@ pub(crate) fn follow_entry(
             (it.conversation, it.author, it.action.target, it.msg_id)
         }
         // The home has not found the message, and so has not ended its references.
-        Effect::Operation(it) if it.is_unchecked && it.action.verb() == Verb::Delete => {
+        Effect::Operation(it)
+            if it.is_unchecked
+                && it.action.verb() == Verb::Delete
+                && shard.context.rules.counts_file_references() =>
+        {
             let deleted = changes.facts.first().map(|it| it.message);
             return deleted.map_or(Ok(()), |it| lose_direct_copy(shard, &it, changes));
         }
         _ => return Ok(()),
     };
-    if !names_files(shard) {
+    if !has_counted_files {
         return Ok(());
     }
     let edited = References::decode_body(Change::Posted { seq: 0 }, shard.context.body)

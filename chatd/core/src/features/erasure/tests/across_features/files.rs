@@ -5,10 +5,26 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::features::media::read::{needs_sweep, stored_files};
+use crate::runtime::file_sweep::{self, Service};
 use crate::runtime::fixtures::world::{message, one_per_shard};
-use crate::schema::command::file_references::SweepFiles;
 use crate::schema::command::groups::GroupData;
 use crate::schema::command::media::{MediaChange, MediaReservation, MediaStep};
+
+impl Service for Shards {
+    async fn call_shard(&self, shard: ShardId, call: Call) -> Result<Reply, Refusal> {
+        let (shard, mut world) = (shard.max(ShardId(1)), self.world());
+        Ok(match call {
+            Call::Read(query) | Call::Peek(query) => {
+                crate::runtime::dispatch::reads::query(&world.stores[&shard], query, 0).unwrap()
+            }
+            Call::SweepFiles(sweep) => match world.apply(shard, sweep, &Bytes::new()).answer {
+                Some(Answer::Service(reply)) => reply,
+                other => panic!("{other:?}"),
+            },
+            other => panic!("{other:?}"),
+        })
+    }
+}
 
 impl Shards {
     /// Stores a file that is declared for a conversation unless that is 0, and returns its URL.
@@ -46,29 +62,17 @@ impl Shards {
         id
     }
 
-    /// Repeats the command of the sweep until it changes nothing, and returns its last log index.
-    fn sweep_shard(&self, shard: ShardId, drained_at: u64) -> u64 {
-        let sweep = SweepFiles {
-            expired_ms: 0,
-            drained_at,
-        };
-        loop {
-            match self.world().apply(shard, sweep, &Bytes::new()).answer {
-                Some(Answer::Service(Reply::Swept(it))) if it.has_changed => {}
-                Some(Answer::Service(Reply::Swept(it))) => return it.position,
-                other => panic!("{other:?}"),
-            }
-        }
-    }
-
-    /// Sweeps as the daemon does until no shard has work, and returns the URLs of the files that are left.
+    /// Sweeps until no shard has work, and returns the URLs of the files that are left.
     fn files(&self) -> Vec<String> {
         self.world().settle();
-        let has_work = |it: &ShardId| needs_sweep(&self.world().stores[it], 0).unwrap();
-        while let Some(shard) = self.shards().into_iter().find(has_work) {
-            let position = self.sweep_shard(shard, 0);
+        while self
+            .world()
+            .stores
+            .values()
+            .any(|it| needs_sweep(it, 0).unwrap())
+        {
+            run(file_sweep::sweep(self, &self.shards(), true));
             self.world().settle();
-            self.sweep_shard(shard, position);
         }
         let world = self.world();
         let files = world
@@ -363,7 +367,6 @@ fn a_file_stays_for_a_reference_that_is_on_its_way() {
     let (shards, [ann, bob, cat, _]) = apart();
     let (url, home) = (shards.upload(&ann), shards.home(ann.user().key()));
     let id = shards.say(&ann, &bob, &url);
-    let drained_at = shards.sweep_shard(home, 0);
     shards.world().send(&ann, &cat, &url);
     shards.operate(&ann, &bob, id, None);
     let source = shards.home(bob.user().key());
@@ -372,7 +375,7 @@ fn a_file_stays_for_a_reference_that_is_on_its_way() {
         shards.world().deliver(home, &item);
     }
     assert!(needs_sweep(&shards.world().stores[&home], 0).unwrap());
-    shards.sweep_shard(home, drained_at);
+    run(file_sweep::sweep(&shards, &[home], true));
     assert!(shards.has(&url));
 }
 
@@ -390,6 +393,107 @@ fn a_file_of_level_six_stays_for_its_earlier_messages_and_for_new_ones() {
         .act(&ann, cat.user().0, id, Verb::Delete, "")
         .unwrap();
     assert_eq!(shards.files(), [linked]);
+}
+
+#[test]
+fn a_file_follows_messages_between_shards_of_different_levels() {
+    for (at_home, at_copy) in [(Rules::Six, Rules::Seven), (Rules::Seven, Rules::Six)] {
+        let (shards, [ann, bob, cat, _]) = apart();
+        let url = shards.upload(&ann);
+        shards.world().rules = at_home;
+        shards.world().send(&ann, &bob, "opens the conversation");
+        let media = frame::MediaReference {
+            url: url.clone(),
+            ..Default::default()
+        };
+        let content = Some(frame::content::Kind::Media(media).into());
+        let message = frame::Message {
+            content,
+            ..Default::default()
+        };
+        let body = body::seal_short(body::SCHEME_MESSAGE, &message.encode_to_vec());
+        let id = shards.world().id();
+        let home = shards.home(bob.user().key());
+        let send = shards.world().send_command(&ann, bob.user().0, id);
+        sent(shards.world().apply(home, send, &body));
+        shards.world().rules = at_copy;
+        shards.world().settle();
+        shards.world().rules = Rules::Seven;
+        let id = shards.say(&ann, &cat, &url);
+        shards
+            .act(&ann, cat.user().0, id, Verb::Delete, "")
+            .unwrap();
+        assert!(shards.has(&url), "{at_home:?}");
+        shards.expire(ann.user().key());
+        shards.expire(bob.user().key());
+        assert_eq!(shards.has(&url), at_home == Rules::Six);
+    }
+}
+
+#[test]
+fn a_declared_upload_stays_until_every_shard_has_expired_its_time() {
+    let (plain, [ann, bob, ..]) = apart();
+    let shards = Shards(RefCell::new(World::with(Settings {
+        retention_age_ms: 60_000,
+        ..plain.world().settings.clone()
+    })));
+    let group = shards.world().create(&ann, &[&bob]);
+    let url = shards.upload_for(&ann, group.0);
+    // The declaration stands for a message of an older client, which a message elsewhere does not replace.
+    let id = shards.say(&ann, &bob, &url);
+    shards
+        .act(&ann, bob.user().0, id, Verb::Delete, "")
+        .unwrap();
+    shards.world().ts_ms += 1_000;
+    for shard in shards.shards() {
+        run(file_sweep::sweep(&shards, &shards.shards(), true));
+        assert!(shards.has(&url), "shard {shard} has not expired");
+        let through = shards.world().stores[&shard].applied();
+        shards.world().apply(shard, Flush {}, &Bytes::new());
+        let expire = Expire {
+            number: 1,
+            through,
+            ids_before_ms: 0,
+        };
+        shards.world().apply(shard, expire, &Bytes::new());
+    }
+    run(file_sweep::sweep(&shards, &shards.shards(), true));
+    assert!(!shards.has(&url));
+}
+
+#[test]
+fn the_expiry_of_a_message_leaves_a_file_that_a_later_edit_names_again() {
+    let (shards, [ann, ..]) = apart();
+    let (url, home) = (shards.upload(&ann), shards.home(ann.user().key()));
+    let id = shards.say(&ann, &ann, &url);
+    let through = shards.world().stores[&home].applied();
+    for text in ["nothing", &url] {
+        shards
+            .act(&ann, ann.user().0, id, Verb::Edit, text)
+            .unwrap();
+    }
+    let expire = Expire {
+        number: 1,
+        through,
+        ids_before_ms: 0,
+    };
+    shards.world().apply(home, expire, &Bytes::new());
+    assert!(shards.has(&url));
+}
+
+#[test]
+fn a_new_account_keeps_the_files_that_it_names_before_the_sweep() {
+    let (shards, [ann, bob, cat, _]) = apart();
+    let url = shards.upload(&ann);
+    let old = shards.say(&ann, &bob, &url);
+    shards.erase(&bob, false);
+    shards.sign_in(&bob);
+    let new = shards.say(&ann, &bob, &url);
+    shards.say(&ann, &cat, "later");
+    for id in [old, new] {
+        shards.act(&ann, bob.user().0, id, Verb::Hide, "").unwrap();
+    }
+    assert!(shards.has(&url));
 }
 
 #[test]

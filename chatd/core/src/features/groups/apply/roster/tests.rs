@@ -59,7 +59,7 @@ fn an_entry_of_an_unknown_kind_stops_the_shard() {
         source: 1,
         incarnation: 1001,
         number: 1,
-        effect: Some(OutboxEffect { effect: None }),
+        effect: Some(OutboxEffect::default()),
         confirmed: 0,
         since_ms: 0,
     };
@@ -100,6 +100,7 @@ fn a_member_whose_id_has_another_name_here_is_passed_over() {
         incarnation: 1001,
         number: 1,
         effect: Some(OutboxEffect {
+            has_counted_files: false,
             effect: Some(Effect::GroupChange(change)),
         }),
         confirmed: 0,

@@ -314,7 +314,10 @@ fn no_read_waits_for_a_copy_that_found_the_queue_full() {
     let effect = Some(command::outbox::Effect::SentCopy(copy));
     let deliver = Deliver {
         number: 1,
-        effect: Some(OutboxEffect { effect }),
+        effect: Some(OutboxEffect {
+            effect,
+            has_counted_files: false,
+        }),
         ..Deliver::default()
     };
     let body = Bytes::new();

@@ -3,7 +3,7 @@
 use chat_proto::media::PATH;
 use chatd_core::features::erasure::procedure::Cluster as _;
 use chatd_core::rpc::service::{Call, Query, Reply, media::MediaQuery};
-use chatd_core::schema::command::file_references::SweepFiles;
+use chatd_core::runtime::file_sweep;
 use chatd_core::schema::command::media::{MediaReservation, MediaStep};
 use chatd_core::schema::rows::policy::Right;
 
@@ -120,24 +120,9 @@ impl Play<'_> {
     /// Withdraws and removes the files that nothing names, as the daemon does, and returns them.
     async fn sweep(&self) -> Vec<MediaFile> {
         let (cluster, mut removed) = (self.cluster, Vec::new());
-        let sweep_shard = async |shard, drained_at| loop {
-            let sweep = SweepFiles {
-                expired_ms: 0,
-                drained_at,
-            };
-            match cluster.service(shard, Call::SweepFiles(sweep)).await {
-                Ok(Reply::Swept(it)) if it.has_changed => {}
-                Ok(Reply::Swept(it)) => return it.position,
-                other => panic!("model: shard {shard} answers the sweep with {other:?}"),
-            }
-        };
+        // A fault can keep the outboxes from draining, and the caller repeats the sweep.
+        drop(file_sweep::sweep(cluster, &cluster.shards(), true).await);
         for shard in cluster.shards() {
-            let peek = Call::Peek(Query::NeedsSweep { expired_ms: 0 });
-            if cluster.service(shard, peek).await == Ok(Reply::Count(1)) {
-                let position = sweep_shard(shard, 0).await;
-                cluster.settle().await;
-                sweep_shard(shard, position).await;
-            }
             let due = Call::Read(Query::Media(MediaQuery::Due));
             let Ok(Reply::Media(rows)) = cluster.service(shard, due).await else {
                 panic!("model: shard {shard} lists no files");
