@@ -29,6 +29,8 @@ pub async fn sweep(
     withdraws: bool,
 ) -> Result<(), Refusal> {
     let expired_ms = expired_ms(cluster).await?;
+    // Retention is paused after a loss of data, when devices may send lost messages again with their files.
+    let (withdraws, expired_ms) = (withdraws && expired_ms.is_some(), expired_ms.unwrap_or(0));
     let mut positions = Vec::new();
     for &shard in shards {
         let peek = Call::Peek(Query::NeedsSweep { expired_ms });
@@ -66,8 +68,8 @@ async fn sweep_shard(
     }
 }
 
-/// The time up to which messages have expired in every shard, or 0 while retention is off or paused.
-async fn expired_ms(cluster: &impl Service) -> Result<u64, Refusal> {
+/// The time up to which messages have expired in every shard, which is 0 without retention, or `None` while it is paused.
+async fn expired_ms(cluster: &impl Service) -> Result<Option<u64>, Refusal> {
     let Reply::Settings(settings) = cluster
         .call_shard(SYSTEM, Call::Read(Query::Settings))
         .await?
@@ -76,7 +78,7 @@ async fn expired_ms(cluster: &impl Service) -> Result<u64, Refusal> {
     };
     let limits = settings.retention_age_ms | settings.retention_bytes;
     if limits == 0 || limits & RETENTION_PAUSED != 0 {
-        return Ok(0);
+        return Ok((limits == 0).then_some(0));
     }
     let mut before_ms = u64::MAX;
     for shard in cluster.shards() {
@@ -88,7 +90,7 @@ async fn expired_ms(cluster: &impl Service) -> Result<u64, Refusal> {
         };
         before_ms = before_ms.min(ms);
     }
-    Ok(before_ms.saturating_sub(1))
+    Ok(Some(before_ms.saturating_sub(1)))
 }
 
 fn unexpected(shard: ShardId) -> Refusal {

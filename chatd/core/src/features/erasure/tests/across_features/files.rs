@@ -9,6 +9,7 @@ use crate::runtime::file_sweep::{self, Service};
 use crate::runtime::fixtures::world::{message, one_per_shard};
 use crate::schema::command::groups::GroupData;
 use crate::schema::command::media::{MediaChange, MediaReservation, MediaStep};
+use crate::schema::settings::RETENTION_PAUSED;
 
 impl Service for Shards {
     async fn call_shard(&self, shard: ShardId, call: Call) -> Result<Reply, Refusal> {
@@ -493,6 +494,23 @@ fn a_new_account_keeps_the_files_that_it_names_before_the_sweep() {
     for id in [old, new] {
         shards.act(&ann, bob.user().0, id, Verb::Hide, "").unwrap();
     }
+    assert!(shards.has(&url));
+}
+
+#[test]
+fn a_message_brings_an_unused_file_back_while_retention_is_paused() {
+    let (plain, [ann, bob, ..]) = apart();
+    let shards = Shards(RefCell::new(World::with(Settings {
+        retention_age_ms: RETENTION_PAUSED,
+        ..plain.world().settings.clone()
+    })));
+    let url = shards.upload(&ann);
+    let id = shards.say(&ann, &bob, &url);
+    shards
+        .act(&ann, bob.user().0, id, Verb::Delete, "")
+        .unwrap();
+    run(file_sweep::sweep(&shards, &shards.shards(), true));
+    shards.say(&ann, &bob, &url);
     assert!(shards.has(&url));
 }
 
