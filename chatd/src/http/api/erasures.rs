@@ -201,8 +201,31 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
                 receipt.waiting_for.push(cause.into());
             }
         }
+        let complete = receipts.iter_mut().filter(|it| it.stage == Stage::Complete);
+        let checks = Vec::from_iter(complete.map(|it| check_file_versions(context, it)));
+        futures_util::future::join_all(checks).await;
     }
     Ok(receipts)
+}
+
+/// Keeps a receipt at `purged` while the media bucket may hold a version of one of the user's files.
+async fn check_file_versions(context: &Context, receipt: &mut Receipt) {
+    let removed_ms = receipt.removed_ms.or(receipt.purged_ms).unwrap_or(0);
+    let soft_delete = &context.api.soft_delete;
+    let cause = match soft_delete.keeps_files(receipt.user.0, removed_ms).await {
+        Ok(false) => return,
+        Ok(true) => "the expiry of the bucket's old versions of the deleted media files",
+        Err(error) => {
+            let error = format!("{error:#}");
+            tracing::warn!(
+                error,
+                "the versions of deleted media files cannot be listed"
+            );
+            "a listing of the bucket's old versions: the node's log says why it fails"
+        }
+    };
+    receipt.stage = Stage::Purged;
+    receipt.waiting_for.push(cause.into());
 }
 
 /// Why a bucket may still restore the data of an erasure that is otherwise complete.
@@ -218,7 +241,7 @@ fn soft_delete_wait(receipt: &Receipt, restorable: Option<&Restorable>) -> Optio
         .oldest_backup_ms
         .is_some_and(|it| it <= purged_ms)
     {
-        Some("the end of the bucket's soft delete period for the deleted backups")
+        Some("the end of the bucket's versions or soft delete period for the deleted backups")
     } else if clock::now().unix_ms < files_deleted_ms + restorable.media_retention_ms? {
         Some("the end of the bucket's soft delete period for the deleted media files")
     } else {

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use chat_objects::{
-    ErrorKind, StoreOptions,
+    ErrorKind, Objects, StoreOptions,
     object_store::{client::HttpRequestBody, path::Path},
 };
 use chat_tests::{
@@ -210,8 +210,92 @@ async fn azure_stores_media_and_backups() -> Result<()> {
             .is_err_and(|it| it.kind == ErrorKind::NotFound)
     );
 
+    ensure!(objects.old_versions("").await?.is_empty());
+
     fs::write(key_file, "d3Jvbmc=")?;
     check_fails(&cloud, ErrorKind::Credentials).await
+}
+
+/// Deletes the versions below a prefix that are not current, as a lifecycle rule does.
+async fn expire_versions(objects: &Objects, prefix: &str) -> Result<()> {
+    let empty = HttpRequestBody::empty;
+    let query = [("versions", ""), ("prefix", prefix)];
+    let list = objects
+        .send(Request::new(empty()), &Path::default(), &query)
+        .await?;
+    for version in String::from_utf8(list)?.split("<Version>").skip(1) {
+        let field = |name| {
+            version
+                .split(&format!("<{name}>"))
+                .nth(1)?
+                .split('<')
+                .next()
+        };
+        if field("IsLatest") == Some("false") {
+            let (key, id) = field("Key").zip(field("VersionId")).context("a version")?;
+            let delete = Request::delete("/").body(empty())?;
+            objects
+                .send(delete, &key.into(), &[("versionId", id)])
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_waits_for_the_old_versions_in_a_bucket() -> Result<()> {
+    let Some(server) = S3Server::start() else {
+        return Ok(());
+    };
+    let cloud = Cloud {
+        url: "s3://chat",
+        options: StoreOptions {
+            endpoint: Some(server.endpoint()),
+            access_key_file: Some(server.access_key_file()),
+            secret_key_file: Some(server.secret_key_file()),
+            ..StoreOptions::default()
+        },
+    };
+    let objects = cloud.objects("")?;
+    let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let put = Request::put("/").body(enable.to_owned().into())?;
+    objects
+        .send(put, &Path::default(), &[("versioning", "")])
+        .await?;
+
+    let folder = scratch::folder()?;
+    let settings = [
+        cloud.settings("media", "media"),
+        cloud.settings("backup", "backups"),
+    ]
+    .concat();
+    let settings = settings
+        .iter()
+        .map(String::as_str)
+        .chain(["erase.deadline_s=4"]);
+    let (node, api) = one_node(folder.path(), &settings.collect::<Vec<_>>());
+    let file = folder.path().join("file.txt");
+    fs::write(&file, "text")?;
+    api.chatctl(
+        &node,
+        &["--as", "ann", "media", "upload", &file.to_string_lossy()],
+    );
+    let job = api.chatctl(&node, &["-o", "json", "backup", "create"]);
+    let job: Value = serde_json::from_str(&job)?;
+    api.chatctl(&node, &["user", "erase", "ann", "--yes", "--wait"]);
+    api.chatctl(&node, &["backup", "delete", text(&job["backup"])]);
+
+    let receipt = || api.get("/erasures")["items"][0].to_string();
+    ensure_contains!(receipt(), r#""purged""#, "for the deleted backups");
+    expire_versions(&objects, "backups/").await?;
+    ensure_contains!(
+        receipt(),
+        r#""purged""#,
+        "versions of the deleted media files"
+    );
+    expire_versions(&objects, "media/").await?;
+    ensure_contains!(receipt(), r#""complete""#);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
