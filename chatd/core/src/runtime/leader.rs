@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 
 use chat_proto::{
     error::Refusal,
-    ids::{NodeId, SessionId, ShardId},
+    ids::{MsgId, NodeId, SessionId, ShardId},
 };
 
 use super::backpressure::Backpressure;
@@ -63,8 +63,10 @@ use crate::shard::leader::delivery::Delivery;
 pub(crate) struct Leader {
     /// When this replica began to lead.
     pub(super) since_ms: u64,
-    /// The same time in ms since 1970.
-    pub(super) since_unix_ms: u64,
+    /// The highest message id that the shard had assigned by then.
+    pub(super) inherited_id: MsgId,
+    /// No device that has had a session in this term was last seen before this time, in ms since 1970.
+    pub(super) earliest_seen_ms: u64,
     pub(super) backpressure: Backpressure,
     pub(super) proposals: Proposals,
     pub(super) sessions: SessionState,

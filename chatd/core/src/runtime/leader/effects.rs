@@ -28,6 +28,8 @@ impl<S: ShardStore> Leading<'_, S> {
         effects: Vec<Effects>,
         waiters: Vec<Waiter>,
     ) -> Result<(), Unreadable> {
+        // The clock can go back.
+        self.leader.earliest_seen_ms = self.leader.earliest_seen_ms.min(batch.ts_ms);
         let mut waiters = waiters.into_iter();
         let mut effects = effects.into_iter();
         for item in &batch.items {

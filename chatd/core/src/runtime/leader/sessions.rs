@@ -7,13 +7,12 @@ use chat_proto::{
     error::{Code, Refusal},
     event::Header,
     ids::{ConversationId, DeviceId, MsgId, SessionId, UserId},
-    limits::{AFTER_AHEAD_MS, EVENT_BATCH, Limits},
+    limits::{EVENT_BATCH, Limits},
 };
 
 use super::Leading;
 use crate::access;
 use crate::base::level::Feature;
-use crate::base::time::Now;
 use crate::replication::store::{ShardStore, Unreadable};
 use crate::replication::topology::split::Stage;
 use crate::rpc::session::{Attach, Attached, Resume, Resumed, ShardState, ToSession};
@@ -35,6 +34,8 @@ use crate::shard::leader::delivery::Feed;
 /// The most events that an unknown device acknowledges by resuming. They are the newest that it claims
 /// to have.
 const UNKNOWN_EVENTS: u64 = EVENT_BATCH as u64;
+/// The most events that are read to tell whether a cursor is from another history.
+const EXAMINED_EVENTS: usize = 16;
 /// The range of seconds between two HELLOs of a client that gave up on the first.
 const GIVEN_UP_S: RangeInclusive<u32> = 2..=60;
 
@@ -159,7 +160,10 @@ impl<S: ShardStore> Leading<'_, S> {
                     .sessions
                     .attaching
                     .insert(session, attach.attachment);
-                if !attach.foreground && !shared.disk_full {
+                if attach.foreground {
+                    // No row records this session.
+                    self.leader.earliest_seen_ms = 0;
+                } else if !shared.disk_full {
                     self.record_token(&attach);
                 }
                 self.attached(shared, &WaitingAttach { attach, cursor }, &answer, false);
@@ -241,9 +245,7 @@ impl<S: ShardStore> Leading<'_, S> {
         if is_committed && attach.reattach.is_none() && self.state.level().has(Feature::LostCursors)
         {
             let claimed = attach.resume.map_or(0, |it| it.inbox_seq);
-            if placed.is_none()
-                || claimed > cursor && self.was_never_sent(shared.now, user, claimed, seen_ms)
-            {
+            if placed.is_none() || self.was_never_sent(user, cursor, claimed, seen_ms) {
                 placed = Some(inbox_state.restart());
             }
         }
@@ -314,30 +316,34 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Whether an event is newer than this leader, and the device that claims it was last seen before. The device then
-    /// has another event with that number, from before the node was put back from a disk snapshot. Only a sole voter can
-    /// tell, because it has one clock.
-    fn was_never_sent(&self, now: Now, user: UserId, inbox_seq: u64, seen_ms: u64) -> bool {
-        // The two times differ if the clock has jumped.
-        let led_for_ms = now.mono_ms.saturating_sub(self.leader.since_ms);
-        let (one, other) = (
-            self.leader.since_unix_ms,
-            now.unix_ms.saturating_sub(led_for_ms),
-        );
-        if !self.state.replica.is_sole_voter() || !(1..one.min(other)).contains(&seen_ms) {
+    /// Whether a device claims an event of this term, although it has had no session in it. The device then has another
+    /// event with that number, from before a standalone node was put back from a disk snapshot. Only an id that this
+    /// shard has assigned shows its term without a clock, so the last few events of the claim are examined.
+    fn was_never_sent(&self, user: UserId, acked: u64, claimed: u64, seen_ms: u64) -> bool {
+        if !self.state.replica.is_sole_voter()
+            || !(1..self.leader.earliest_seen_ms).contains(&seen_ms)
+        {
             return false;
         }
-        // Delivery reports a row that is unreadable.
-        let stored = self
-            .state
-            .replica
-            .store()
-            .header(&keys::event(user.key(), inbox_seq));
-        let id = stored
-            .ok()
-            .flatten()
-            .and_then(|it| Header::stored_msg_id(&it));
-        id.is_some_and(|it| (one.max(other)..=now.unix_ms + AFTER_AHEAD_MS).contains(&it.unix_ms()))
+        let is_of_this_term = |inbox_seq| {
+            // Delivery reports a row that is unreadable.
+            let stored = self
+                .state
+                .replica
+                .store()
+                .header(&keys::event(user.key(), inbox_seq));
+            let id = stored
+                .ok()
+                .flatten()
+                .and_then(|it| Header::stored_msg_id(&it));
+            id.is_some_and(|it| {
+                !it.is_imported() && it.shard() == self.state.id && it > self.leader.inherited_id
+            })
+        };
+        (acked.saturating_add(1)..=claimed)
+            .rev()
+            .take(EXAMINED_EVENTS)
+            .any(is_of_this_term)
     }
 
     /// The device's session of the same kind: its own, or its read-only one.

@@ -13,6 +13,7 @@ use crate::runtime::leader::Leader;
 use crate::runtime::shared::Shared;
 use crate::runtime::timers::align;
 use crate::schema::rows::settings;
+use crate::shard::message_id;
 
 /// A follower applies committed entries within this time, or after the WAL bytes below, so that a row
 /// which several entries change is written once. This also bounds what a new leader must apply first.
@@ -134,7 +135,8 @@ impl<S: ShardStore> Shard<S> {
                 };
                 self.leader = Some(Box::new(Leader {
                     since_ms: shared.now.mono_ms,
-                    since_unix_ms: shared.now.unix_ms,
+                    inherited_id: message_id::highest(replica.store())?,
+                    earliest_seen_ms: shared.now.unix_ms,
                     features,
                     ..Leader::default()
                 }));
