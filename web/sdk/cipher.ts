@@ -53,7 +53,7 @@ export interface Cipher {
   /** Gets each change of the user's own marks. It reports its errors itself. */
   marked?(receipt: Receipt): Promise<void>;
   /** Updates the recovery archive before a sign-out. It reports its errors itself. */
-  leaving?(): Promise<void>;
+  leaving?(isOnline: boolean): Promise<void>;
   /** Resolves when the cipher has written its last record. */
   stop(): Promise<void>;
 }
@@ -116,8 +116,8 @@ export class CipherLink {
     await (await this.#loaded())?.marked?.(receipt);
   }
 
-  async leaving(): Promise<void> {
-    await (await this.#loaded())?.leaving?.();
+  async leaving(isOnline: boolean): Promise<void> {
+    await (await this.#loaded())?.leaving?.(isOnline);
   }
 
   async stop(): Promise<void> {

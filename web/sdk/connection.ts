@@ -4,7 +4,7 @@ import type { CipherCall } from "./cipher.js";
 import { toEntry, toMember, toOperation } from "./convert.js";
 import { Emitter } from "./emitter.js";
 import type { Command, EngineState, Interests, Revision, Update } from "./engine/messages.js";
-import { SIGN_OUT_TIMEOUT_MS } from "./engine/sign-out.js";
+import { ARCHIVE_TIMEOUT_MS, SIGN_OUT_TIMEOUT_MS } from "./engine/sign-out.js";
 import { ChatError, ErrorCode, refuse, storageFailure, type Failure } from "./errors.js";
 import { decode, encode, expect, type Body, type BodyInit, type Kind, type ValueOf } from "./frames.js";
 import { PresenceState, type AccountDataPage, type Event } from "./gen/chat_pb.js";
@@ -216,7 +216,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (!this.#isOpen && !this.#closed) await this.#nextStatus(({ status }) => status !== "connecting");
     if (!this.#closed) {
       this.#isSigningOut = true;
-      const closed = this.#nextStatus(({ status }) => status === "closed");
+      // With encryption, the engine may connect, update the recovery archive and revoke the device, each within its limit.
+      const extraMs = this.#settings.encryption ? ARCHIVE_TIMEOUT_MS + SIGN_OUT_TIMEOUT_MS : 0;
+      const closed = this.#nextStatus(({ status }) => status === "closed", extraMs);
       this.command({ type: "signOut" });
       await closed;
     }
@@ -352,9 +354,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
   }
 
   /** Waits for such a status, but no longer than signing out may take. */
-  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean): Promise<void> {
+  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean, extraMs = 0): Promise<void> {
     return new Promise((resolve) => {
-      const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS);
+      const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS + extraMs);
       this.on("status", (event) => isWanted(event) && (clearTimeout(timer), resolve()));
     });
   }

@@ -11,7 +11,7 @@ export interface ChatOptions {
   readonly url: string | readonly string[];
   /** A token, or a function that fetches one. It is called for each connection and before a token expires. */
   readonly token: string | (() => string | Promise<string>);
-  /** Where the device number, the cursor and unsent messages are kept. The default is memory. */
+  /** Where the device number, the cursor and unsent messages are kept. The default is memory, except with `encryption`. */
   readonly storage?: ChatStorage;
   /** The name under which the user's other devices list this one. */
   readonly deviceName?: string;
@@ -36,6 +36,8 @@ export function toSettings(options: ChatOptions): Settings {
   const urls = [options.url].flat().map(socketUrl);
   if (urls.length === 0) refuse(ErrorCode.INVALID_ARGUMENT, "the option url is an empty list: name a server");
   if (!options.token) refuse(ErrorCode.INVALID_ARGUMENT, "the option token is missing: pass a string or a function");
+  if (options.encryption && !options.storage)
+    refuse(ErrorCode.INVALID_ARGUMENT, "the option storage is missing: encryption needs it for its keys");
   const socket = options.WebSocket ?? globalThis.WebSocket;
   return {
     urls,

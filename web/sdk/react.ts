@@ -51,7 +51,8 @@ export function ChatProvider({ children, ...options }: ChatOptions & { children?
       return typeof token === "string" ? token : token();
     };
     try {
-      const given = { storage: storage ?? memory, token: typeof token === "function" ? current : token };
+      const fallback = options.encryption ? undefined : memory;
+      const given = { storage: storage ?? fallback, token: typeof token === "function" ? current : token };
       const client = new ChatClient({ ...options, ...given });
       lastToken.current = token;
       setState({ client });

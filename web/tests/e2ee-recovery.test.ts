@@ -9,7 +9,7 @@ import { after, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 import { backUpHistory, createRecoveryKey, deleteRecovery, recoveryStatus, restoreHistory } from "../sdk/e2ee.js";
-import { createEncryptedGroup, downloadEncrypted, uploadEncrypted } from "../sdk/e2ee.js";
+import { createEncryptedGroup, downloadEncrypted, encryption, uploadEncrypted } from "../sdk/e2ee.js";
 import { openChunk } from "../sdk/e2ee/archive.js";
 import { Mutex } from "../sdk/e2ee/mutex.js";
 import { Store } from "../sdk/e2ee/store.js";
@@ -20,7 +20,7 @@ import { search } from "../sdk/search.js";
 import { chatctl } from "./support/chatctl.js";
 import { device, filesWith, LOCKED, reads } from "./support/encrypted.js";
 import { CHATD, Server, temporaryDirectory } from "./support/server.js";
-import { eventually, numbered, PATIENCE_MS, texts, until } from "./support/waiting.js";
+import { collect, eventually, numbered, PATIENCE_MS, texts, until } from "./support/waiting.js";
 import { wiretap } from "./support/wiretap.js";
 
 const server = await Server.start();
@@ -75,6 +75,47 @@ test("a sign-out archives the newest messages before it erases them", async () =
   await reads(old, id, ["early", "late"]);
   await old.signOut();
   assert.equal(await restoreHistory(await device(server, "sia"), key), 2);
+});
+
+test("a sign-out reports that it could not update the archive, also offline", async (t) => {
+  const own = await Server.start();
+  t.after(() => own.stop());
+  const [refused, offline] = [await device(own, "sol"), await device(own, "sue")];
+  const signOut = async (client: ChatClient): Promise<void> => {
+    const errors = collect(client, "error");
+    await client.signOut();
+    assert.match(errors.at(-1)?.message ?? "", /the recovery archive may lack/);
+  };
+  for (const client of [refused, offline]) await createRecoveryKey(client);
+  await own.permit({ upload: false });
+  const { id } = await createEncryptedGroup(refused, "Notes");
+  await eventually(async () => {
+    await refused.send(id, "a note");
+    return backUpHistory(refused).then(
+      () => false,
+      () => true,
+    );
+  }, true);
+  await signOut(refused);
+  await own.kill();
+  await eventually(() => offline.status === "online", false);
+  await signOut(offline);
+});
+
+test("a sign-out whose last upload never succeeds reports that in time, and revokes the device", async (t) => {
+  const { old, id } = await archived("sid", ["early"]);
+  await peer.send(id, "late");
+  await reads(old, id, ["early", "late"]);
+  const errors = collect(old, "error");
+  // Only files travel over HTTP, so the session stays up.
+  t.mock.method(globalThis, "fetch", () => Promise.reject(new TypeError("fetch failed")));
+  await old.signOut();
+  assert.match(errors.at(-1)?.message ?? "", /may lack: the update has not finished in time/);
+  assert.equal((await (await device(server, "sid")).devices()).length, 1);
+});
+
+test("encryption needs a storage", () => {
+  assert.throws(() => server.client("sam", { encryption, storage: undefined }), /the option storage is missing/);
 });
 
 test("a key is created once, checked, and forgotten by every device when the archive is deleted", async () => {

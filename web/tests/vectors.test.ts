@@ -36,6 +36,21 @@ test("pictures and videos are cleaned as the shared cases say", async () => {
   }
 });
 
+test("a video with many data tracks is cleaned in linear time", async () => {
+  const box = (kind: string, ...content: Buffer[]): Buffer<ArrayBuffer> => {
+    const bytes = Buffer.concat([Buffer.from(`size${kind}`), ...content]);
+    bytes.writeUInt32BE(bytes.length);
+    return bytes;
+  };
+  const tables = box("stbl", ...["stco", "stsz", "stsc"].map((kind) => box(kind, Buffer.alloc(12))));
+  const track = box("trak", box("mdia", box("hdlr", Buffer.from("00000000meta")), box("minf", tables)));
+  const movie = box("moov", box("mvhd", Buffer.alloc(12)), Buffer.concat(Array<Buffer>(10_000).fill(track)));
+  const before = process.cpuUsage();
+  const { blob } = await preparePicture(new Blob([movie]));
+  assert.ok(process.cpuUsage(before).user < 10e6);
+  assert.ok(!(await blob.text()).includes("trak"));
+});
+
 test("a content names the files that the cases say", () => {
   for (const [name, content, expected] of cases<JsonValue, string[]>("web/tests/support/files.json")) {
     assert.deepEqual(addresses(fromJson(ContentSchema, content)), expected, name);

@@ -7,6 +7,7 @@
 import type { CipherHost } from "../cipher.js";
 import type { Answers, RecoveryJob, RecoveryStatus } from "../cipher/calls.js";
 import { fileId } from "../engine/files.js";
+import { ARCHIVE_TIMEOUT_MS } from "../engine/sign-out.js";
 import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
 import { expect } from "../frames.js";
 import { hex, max, randomId } from "../ids.js";
@@ -90,7 +91,7 @@ export class Recovery {
     private readonly group: (id: bigint) => Promise<EncryptedGroup>,
   ) {
     this.#server = { urls: host.urls, request: async (body, kind) => expect(await host.request(body), kind) };
-    this.#timer = setTimeout(() => void this.backUpRegularly(), FIRST_BACKUP_MS);
+    this.#timer = setTimeout(() => void this.#backUpRegularly(), FIRST_BACKUP_MS);
   }
 
   async status(): Promise<RecoveryStatus> {
@@ -129,7 +130,7 @@ export class Recovery {
   }
 
   /** Backs up now if the device has the key, and schedules the next backup. */
-  async backUpRegularly(): Promise<void> {
+  async #backUpRegularly(): Promise<void> {
     try {
       await this.#mutex.run(() => this.#backUp({ verifyFiles: false }));
     } catch (error) {
@@ -138,7 +139,26 @@ export class Recovery {
       if (!failure.retryable && !this.#isStopped) this.host.report({ ...failure, message });
     }
     clearTimeout(this.#timer);
-    if (!this.#isStopped) this.#timer = setTimeout(() => void this.backUpRegularly(), BACKUP_INTERVAL_MS);
+    if (!this.#isStopped) this.#timer = setTimeout(() => void this.#backUpRegularly(), BACKUP_INTERVAL_MS);
+  }
+
+  /** Updates the archive before a sign-out erases the messages, and reports every failure. */
+  async backUpLast(isOnline: boolean): Promise<void> {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    try {
+      if (!(await this.store.get(NAME))) return;
+      if (!isOnline) refuse(ErrorCode.DISCONNECTED, "the server cannot be reached");
+      const late = new Promise((resolve) => (timer = setTimeout(resolve, ARCHIVE_TIMEOUT_MS))).then(() =>
+        refuse(ErrorCode.TIMEOUT, "the update has not finished in time"),
+      );
+      await Promise.race([this.#mutex.run(() => this.#backUp({ verifyFiles: false })), late]);
+    } catch (error) {
+      const failure = toFailure(error, ErrorCode.UNSUPPORTED, "encryption has failed");
+      const message = `the sign-out erases encrypted messages that the recovery archive may lack: ${failure.message}`;
+      this.host.report({ ...failure, message });
+    } finally {
+      clearTimeout(timer);
+    }
   }
 
   async #create(): Promise<Uint8Array> {
@@ -158,7 +178,7 @@ export class Recovery {
     await this.#upload(record, probe, new Uint8Array());
     await this.#deleteUpload(record, probe.id);
     await this.#set(NAME, await keyId(key));
-    void this.backUpRegularly();
+    void this.#backUpRegularly();
     return key;
   }
 

@@ -182,8 +182,8 @@ class Vault implements Cipher {
     if (group) this.#markOperations(group, seenUpTo);
   }
 
-  leaving(): Promise<void> {
-    return this.#recovery.backUpRegularly();
+  leaving(isOnline: boolean): Promise<void> {
+    return this.#recovery.backUpLast(isOnline);
   }
 
   async stop(): Promise<void> {

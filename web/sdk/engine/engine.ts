@@ -20,7 +20,7 @@ import { Pages } from "./pages.js";
 import { SendQueue } from "./send-queue.js";
 import { SentMessages } from "./sent-messages.js";
 import { disconnected, Session } from "./session.js";
-import { ARCHIVE_TIMEOUT_MS, revoke, revokeEarlier, SIGN_OUT_TIMEOUT_MS, withdraw } from "./sign-out.js";
+import { revoke, revokeEarlier, SIGN_OUT_TIMEOUT_MS, withdraw } from "./sign-out.js";
 import { Subscriptions } from "./subscriptions.js";
 import { Uploads } from "./uploads.js";
 
@@ -241,8 +241,10 @@ export class Engine {
       this.#reconnects.wake();
       await this.#waits.sleep(SIGN_OUT_TIMEOUT_MS);
     }
-    if (this.#session) await Promise.race([this.#cipher?.leaving(), this.#waits.sleep(ARCHIVE_TIMEOUT_MS)]);
+    await this.#cipher?.leaving(!!this.#session);
+    const timer = setTimeout(() => this.#session?.drop("the server did not answer the sign-out"), SIGN_OUT_TIMEOUT_MS);
     if (this.#session) record.isRevoked = await (this.#hasFixedDevice ? withdraw : revoke)(this.#session, record);
+    clearTimeout(timer);
     if (this.#isStopped) return;
     await this.#device.save();
     this.#setState({ status: "closed" });

@@ -8,6 +8,8 @@ import { blankOthers, find, FREE, has, isOneOf, Reader, type Box, type Bytes } f
 const MAX_HEADER_BYTES = 64 * 2 ** 20;
 const MAX_BOXES = 1_000_000;
 const ZEROS_BYTES = 2 ** 16;
+/** The type of the box `uuid` that tells a player the projection of a 360-degree video (Spherical Video V1). */
+const SPHERICAL = [0xff, 0xcc, 0x82, 0x63, 0xf8, 0x55, 0x4a, 0x93, 0x88, 0x14, 0x58, 0x7a, 0x02, 0x52, 0x1f, 0xdd];
 
 /** A part of the file, and the bytes that replace it unless it becomes zeros. */
 type Edit = [start: number, end: number, bytes?: Bytes];
@@ -24,11 +26,14 @@ export async function cleanMovie(file: Blob): Promise<Blob> {
   const boxes = await topBoxes(file);
   if (!boxes.some(({ kind }) => isOneOf(kind, "moov"))) return file;
   const edits: Edit[] = [];
+  let budgetBytes = file.size;
   for (const { kind, start, content, end } of boxes) {
     if (isOneOf(kind, "moov")) {
       if (end - content > MAX_HEADER_BYTES) throw new RangeError();
       const header = await read(file, content, end);
-      for (const samples of cleanHeader(header, file.size)) edits.push(samples);
+      const samples = cleanHeader(header, file.size);
+      budgetBytes = spend(budgetBytes, samples);
+      for (const it of samples) edits.push(it);
       edits.push([content, end, header]);
     } else if (!isOneOf(kind, "ftyp,styp,mdat,moof,mfra,sidx,ssix,wide"))
       edits.push([start + 4, start + 8, FREE], [content, end]);
@@ -75,25 +80,51 @@ async function topBoxes(file: Blob): Promise<TopBox[]> {
 export function cleanHeader(header: Bytes, fileBytes: number): Edit[] {
   const movie = new Reader(header).boxes();
   blankTimes(find(movie, "mvhd"));
+  const samples = has(movie, "gps ") ? gpsBlocks(find(movie, "gps "), fileBytes) : [];
   blankOthers(movie, "mvhd,trak,mvex,iods,pssh");
-  let samples: Edit[] = [];
+  // The fragments of such a file refer to every track.
+  const isFragmented = has(movie, "mvex");
   for (const box of movie.filter(([kind]) => isOneOf(kind, "trak"))) {
     const track = new Reader(box[1]).boxes();
     const media = find(track, "mdia").boxes();
-    // The fragments of a file with `mvex` refer to every track.
-    if (isOneOf(find(media, "hdlr").take(12).subarray(8), "meta,camm,data") && !has(movie, "mvex")) {
-      samples = samples.concat(chunks(find(find(media, "minf").boxes(), "stbl").boxes(), fileBytes));
+    if (isOneOf(find(media, "hdlr").take(12).subarray(8), "meta,camm,data") && !isFragmented) {
+      for (const it of chunks(find(find(media, "minf").boxes(), "stbl").boxes(), fileBytes)) samples.push(it);
       blankOthers([box], "");
       continue;
     }
     blankTimes(find(track, "tkhd"));
     blankTimes(find(media, "mdhd"));
-    blankOthers(track, "tkhd,tref,trgr,edts,tapt,mdia,senc");
+    blankOthers(
+      track.filter((it) => !isSpherical(it)),
+      "tkhd,tref,trgr,edts,tapt,mdia,senc",
+    );
     blankOthers(media, "mdhd,hdlr,elng,minf");
   }
-  // Chunks that overlap must not make the blanking slow.
-  if (samples.reduce((sum, [start, end]) => sum + end - start, 0) > fileBytes) throw new RangeError();
+  spend(fileBytes, samples);
   return samples;
+}
+
+function isSpherical([kind, content]: Box): boolean {
+  return isOneOf(kind, "uuid") && SPHERICAL.every((byte, at) => content[at] === byte);
+}
+
+/** Returns what is left of the budget, and throws if it does not cover the parts. Parts that overlap must not make the blanking slow. */
+function spend(budgetBytes: number, parts: Edit[]): number {
+  const rest = parts.reduce((sum, [start, end]) => sum - (end - start), budgetBytes);
+  if (rest < 0) throw new RangeError();
+  return rest;
+}
+
+/** A Novatek dashcam lists the offset and the size of each block with a position, after a version and a count. */
+function gpsBlocks(index: Reader, fileBytes: number): Edit[] {
+  const found: Edit[] = [];
+  if (index.rest.length < 8) return found;
+  index.take(4);
+  for (const count = index.number(4); found.length < count && index.rest.length >= 8;) {
+    const [start, length] = [index.number(4), index.number(4)];
+    found.push([Math.min(start, fileBytes), Math.min(start + length, fileBytes)]);
+  }
+  return found;
 }
 
 /** The header of a movie, a track or its media begins with the times of its creation and of its last change. */

@@ -4,13 +4,13 @@
  */
 
 import { downloadEncrypted, encryption, uploadEncrypted } from "../../sdk/e2ee.js";
-import { ChatClient, type Message } from "../../sdk/node.js";
+import { ChatClient, memoryStorage, type Message } from "../../sdk/node.js";
 
 const [url, name] = process.argv.slice(2);
 if (!url || !name) throw new Error("usage: echo-peer.ts URL NAME");
 process.stdin.on("end", () => process.exit()).resume();
 
-const client = new ChatClient({ url, token: `dev:${name}`, encryption });
+const client = new ChatClient({ url, token: `dev:${name}`, storage: memoryStorage(), encryption });
 
 async function answer({ conversation, content, senderName, text }: Message): Promise<void> {
   if (senderName === name) return;

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { ChatClient, type AppPermissions, type ChatOptions } from "../../sdk/node.js";
+import { ChatClient, memoryStorage, type AppPermissions, type ChatOptions } from "../../sdk/node.js";
 import { ownPort, scratchRoot } from "./machine.js";
 import { until } from "./waiting.js";
 
@@ -91,7 +91,8 @@ export class Server {
 
   /** A client of this user that is closed with the server. */
   client(name: string, options: Partial<ChatOptions> = {}): ChatClient {
-    const client = new ChatClient({ url: this.url, token: `dev:${name}`, ...options });
+    const storage = options.encryption && memoryStorage();
+    const client = new ChatClient({ url: this.url, token: `dev:${name}`, storage, ...options });
     this.#clients.push(client);
     return client;
   }
