@@ -306,7 +306,7 @@ impl Chat {
     /// the rest of the outbox for at most 5 s. The data is deleted even if the server cannot
     /// be reached. That is an error, and `finish_work` or the next sign-in then revokes the device. A device whose number
     /// the token fixes only loses its push subscription and its keys. Once the call has begun, it goes on even if it is
-    /// cancelled.
+    /// cancelled. It updates the recovery archive for at most 15 s, and an archive that still lacks messages is an error too.
     pub async fn sign_out(&self) -> Result<(), ChatError> {
         if *self.shared.mode.borrow() == Mode::Close {
             return Err(ChatError::Closed);

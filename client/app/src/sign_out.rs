@@ -36,6 +36,7 @@ const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The code BAD_TOKEN has other causes too.
 const REVOKED: &str = "this device was revoked";
+const UNARCHIVED: &str = "the recovery archive lacks the newest encrypted messages of this device";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Departed {
@@ -226,14 +227,11 @@ pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
     shared.is_signing_out.store(true, Ordering::Relaxed);
     // A full disk must not keep the messages on the device.
     drop(record(true, true));
+    let lacks_messages = || shared.store.read(recovery::is_incomplete).unwrap_or(false);
     let left = async {
         let link = shared.online_soon().await?;
         drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
-        if shared
-            .store
-            .read(|db| recovery::is_outdated(db, shared))
-            .unwrap_or(false)
-        {
+        if lacks_messages() {
             let archived = async { Archive::read(shared, &link).await?.back_up().await };
             drop(tokio::time::timeout(ARCHIVE_TIMEOUT, Box::pin(archived)).await);
         }
@@ -248,22 +246,31 @@ pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
     shared.mode.send_replace(Mode::Close);
     shared.until(|it| it.status == Status::Closed).await;
     let lock = directory.lock().await?;
+    let loses_messages = lacks_messages();
     shared.store.close();
     directory.erase(&lock)?;
     record(false, left.is_err())?;
     or_missing(fs::remove_file(directory.0.join("lock")))?;
-    left
+    match left {
+        left if !loses_messages => left,
+        Ok(()) => Err(ChatError::Encryption {
+            reason: format!("the device has signed out, but {UNARCHIVED}"),
+        }),
+        Err(error) => Err(ChatError::offline(format!("{error}, and {UNARCHIVED}"))),
+    }
 }
 
-/// Cancels the uploads, and waits for the rest of the outbox and for the deletions of files.
+/// Cancels the uploads, and waits for the rest of the outbox, the deletions of files and the own messages that the archive needs.
 async fn flush(shared: &Shared) -> Result<()> {
     shared.store.write(|db| {
         let mut unsent = db.unsent()?;
         unsent.retain(|it| !it.uploads.is_empty() || it.code.is_some());
         unsent.iter().try_for_each(|it| db.dismiss(it, true))
     })?;
-    let is_done =
-        |db: &Db<'_>| Ok((db.queued_count()? == 0 && db.jobs()?.is_empty()).then_some(()));
+    let is_done = |db: &Db<'_>| {
+        let is_sent = db.queued_count()? == 0 && db.jobs()?.is_empty();
+        Ok((is_sent && !recovery::awaits_own_messages(db)?).then_some(()))
+    };
     shared.store.wait(is_done).await
 }
 

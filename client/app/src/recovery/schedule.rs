@@ -22,6 +22,11 @@ pub(crate) fn is_outdated(db: &Db<'_>, shared: &Shared) -> Result<bool> {
         && db.has_changed_chunks()?)
 }
 
+/// Whether the device has a recovery key, and a change or a message that the archive lacks.
+pub(crate) fn is_incomplete(db: &Db<'_>) -> Result<bool> {
+    Ok(db.setting::<Key>(KEY)?.is_some() && (db.has_changed_chunks()? || awaits_own_messages(db)?))
+}
+
 /// Whether the archive will need an encrypted message that the server has accepted, and whose event has not arrived.
 pub(crate) fn awaits_own_messages(db: &Db<'_>) -> Result<bool> {
     if db.setting::<Key>(KEY)?.is_none() {

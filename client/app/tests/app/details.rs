@@ -260,3 +260,15 @@ async fn the_systems_proxy_is_looked_up_for_each_attempt_and_only_that_one_is_by
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quic_address_connects_directly_beside_the_systems_proxy() -> Result<()> {
+    let world = World::start()?;
+    let network = Arc::new(Network(Some(refusing_proxy(502).await?).into()));
+    let mut options = chat_app::ChatOptions::new(world.node.quic(), "dev:ana".to_owned());
+    options.ca_file = Some(world.node.certificate().display().to_string());
+    options.system_proxy = Some(network);
+    let chat = chat_app::Chat::open(&world.path("ana"), "ana", options).await?;
+    status(&chat, |it| *it == Status::Online).await?;
+    Ok(())
+}

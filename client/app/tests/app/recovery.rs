@@ -224,8 +224,27 @@ async fn a_sign_out_archives_the_newest_messages_before_it_erases_them() -> Resu
     old.back_up_history().await?;
     post(&ben, id, "late").await?;
     last_is(&old, id, "late").await?;
+    old.send(id, "last").await?;
     old.sign_out().await?;
     let new = world.open("ana.new").await?;
-    assert_eq!(new.restore_history(&key).await?, 1);
+    assert_eq!(new.restore_history(&key).await?, 2);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sign_out_reports_the_messages_that_it_could_not_archive() -> Result<()> {
+    let world = World::start()?;
+    let ana = world.open("ana").await?;
+    let id = group(&ana, &[], GroupKind::Encrypted).await?;
+    ana.create_recovery_key().await?;
+    world.api("PATCH", "/permissions", r#"{"upload": false}"#)?;
+    eventually(async || {
+        post(&ana, id, "a note").await?;
+        ensure!(ana.back_up_history().await.is_err());
+        Ok(())
+    })
+    .await?;
+    let error = ana.sign_out().await.unwrap_err().to_string();
+    assert!(error.contains("but the recovery archive lacks"), "{error}");
     Ok(())
 }
