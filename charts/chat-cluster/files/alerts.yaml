@@ -120,7 +120,7 @@ rules:
       summary: The backup storage has lost or changed an object.
       description: A verification of {{ $labels.namespace }}/{{ $labels.chat_cluster }} has found damage within the last day.
   - alert: ChatdBackupDestinationFailing
-    expr: max by (namespace, chat_cluster) (chatd_backup_erasures_failing{SELECTOR}) == 1 or max by (namespace, chat_cluster) (chatd_backup_verification_blocked{SELECTOR}) == 1
+    expr: max by (namespace, chat_cluster) (chatd_backup_erasures_failing{SELECTOR}) == 1 or max by (namespace, chat_cluster) (chatd_backup_verification_blocked{SELECTOR}) == 1 or max by (namespace, chat_cluster) (chatd_backup_removals_waiting{SELECTOR}) > 0
     for: 15m
     labels:
       severity: warning
