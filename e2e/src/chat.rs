@@ -104,6 +104,18 @@ impl Chat {
         Ok(())
     }
 
+    /// Sets the annotation that the message of a condition asks for.
+    pub(crate) fn confirm(&self, kind: &str) -> Result<()> {
+        let message = message(&self.observed()?, kind, true)?;
+        let annotation = message.split(' ').find(|it| it.contains('='));
+        let line = format!(
+            "annotate {} {}",
+            self.resource(),
+            annotation.unwrap_or_default()
+        );
+        self.kube.kubectl(&line).map(drop)
+    }
+
     /// The pods, if all of them are ready and the operator has nothing left to do.
     pub(crate) fn healthy(&self) -> Result<Vec<Pod>> {
         let resource = self.observed()?;

@@ -77,7 +77,7 @@ fn time_of(ms: u64) -> Timestamp {
 }
 
 /// The CRD's rules admit only durations that this can parse.
-fn seconds(duration: &str) -> Option<u64> {
+pub(crate) fn seconds(duration: &str) -> Option<u64> {
     chat_input::quantity::duration(duration, Duration::from_secs(1))
 }
 

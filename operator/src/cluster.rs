@@ -1,8 +1,7 @@
 //! One `ChatCluster` with its defaults resolved, and the names of its objects.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use crate::{
@@ -30,6 +29,7 @@ pub(crate) struct Cluster {
     pub(crate) namespace: String,
     pub(crate) uid: String,
     pub(crate) generation: Option<i64>,
+    pub(crate) annotations: BTreeMap<String, String>,
     pub(crate) spec: ChatClusterSpec,
     /// The status that the previous reconciliation wrote.
     pub(crate) status: ChatClusterStatus,
@@ -54,11 +54,23 @@ impl Cluster {
         self.spec.version.as_deref().unwrap_or(default)
     }
 
+    /// The last number of a tag that names a release of 0.1.
+    fn patch_version(&self) -> Option<u32> {
+        let patch = self
+            .version()
+            .trim_start_matches('v')
+            .strip_prefix("0.1.")?;
+        patch.split(['-', '@']).next()?.parse().ok()
+    }
+
     /// Whether the tag names a release before 0.1.6, which refuses `restore.optional` and `restore.mode`.
     pub(crate) fn predates_roles(&self) -> bool {
-        let patch = self.version().trim_start_matches('v').strip_prefix("0.1.");
-        let patch = patch.and_then(|it| it.split(['-', '@']).next()?.parse::<u32>().ok());
-        patch.is_some_and(|it| it < 6)
+        self.patch_version().is_some_and(|it| it < 6)
+    }
+
+    /// Whether the tag names the release whose restore can replace its source without `restore.mode`.
+    pub(crate) fn takes_over_unasked(&self) -> bool {
+        self.patch_version() == Some(6)
     }
 
     pub(crate) fn image(&self) -> String {
@@ -224,16 +236,6 @@ impl Cluster {
     /// Whether volumes and keys are deleted with the resource.
     pub(crate) fn owns_data(&self) -> bool {
         self.spec.storage.reclaim.on_delete == ReclaimPolicy::Delete
-    }
-
-    /// Whether an existing claim or key is deleted with the resource. An adopted one waits for a
-    /// release to succeed, because Helm and Flux uninstall one that has failed.
-    pub(crate) fn owns_existing(&self, live: &ObjectMeta) -> bool {
-        let mut owners = live.owner_references.iter().flatten();
-        let mut conditions = self.status.conditions.iter();
-        self.owns_data()
-            && (owners.any(|it| it.uid == self.uid)
-                || conditions.any(|it| it.type_ == "Stalled" && it.reason == "Complete"))
     }
 
     /// Completes a manifest of an object that is deleted with the resource. Null fields are left out.

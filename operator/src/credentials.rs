@@ -32,7 +32,6 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
     let client_ca = Authority::load_or_create(&mut authorities, "client-ca", now)?;
     let mut objects = vec![data_object(
         cluster,
-        observed,
         Kind::Secret,
         &cluster.ca_secret(),
         secret(&authorities),
@@ -73,23 +72,11 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
         let (key_name, set_name) = (cluster.signing_key_secret(), cluster.jwks_config_map());
         let mut data = live(&key_name);
         let public_key = signing_key::load_or_create(&mut data)?;
-        objects.push(data_object(
-            cluster,
-            observed,
-            Kind::Secret,
-            &key_name,
-            secret(&data),
-        ));
+        objects.push(data_object(cluster, Kind::Secret, &key_name, secret(&data)));
         let published = observed.get(Kind::ConfigMap, &set_name);
         let published = published.and_then(|map| map.data["data"]["jwks.json"].as_str());
         let manifest = json!({"data": {"jwks.json": signing_key::key_set(public_key, published)}});
-        objects.push(data_object(
-            cluster,
-            observed,
-            Kind::ConfigMap,
-            &set_name,
-            manifest,
-        ));
+        objects.push(data_object(cluster, Kind::ConfigMap, &set_name, manifest));
     }
     if let Some(push) = &cluster.spec.push
         && push.contact.is_some()
@@ -102,31 +89,16 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
             let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
             data.insert(KEY_ENTRY.into(), key.serialize_pem());
         }
-        objects.push(data_object(
-            cluster,
-            observed,
-            Kind::Secret,
-            &name,
-            secret(&data),
-        ));
+        objects.push(data_object(cluster, Kind::Secret, &name, secret(&data)));
     }
     Ok(objects)
 }
 
 /// Completes a manifest of an object that shares the fate of the volumes.
-fn data_object(
-    cluster: &Cluster,
-    observed: &Observed,
-    kind: Kind,
-    name: &str,
-    manifest: Value,
-) -> Object {
+fn data_object(cluster: &Cluster, kind: Kind, name: &str, manifest: Value) -> Object {
     let mut object = cluster.object(kind, name, manifest);
     object.manifest["metadata"]["annotations"] = NEVER_PRUNE.into_iter().collect();
-    let live = observed.get(kind, name);
-    if !live.map_or(cluster.owns_data(), |it| {
-        cluster.owns_existing(&it.metadata)
-    }) {
+    if !cluster.owns_data() {
         object.manifest["metadata"]["ownerReferences"] = json!([]);
     }
     object

@@ -6,6 +6,7 @@
 use crate::{
     build::pods,
     cluster::{Cluster, split_image},
+    confirmation,
     crd::{Bootstrap, LATEST, RestoreMode},
     object::{CHECKED, CLUSTER_ID, REMOVED, RESTORE_OPTIONS, RESTORED_BY, annotation},
     observed::{Observed, Overrides, requested_size},
@@ -25,6 +26,8 @@ pub(crate) fn keep(cluster: &mut Cluster, observed: &Observed) -> Overrides {
         declared_copy(cluster, observed),
         keep_replication(cluster, observed),
         keep_volume_size(cluster, observed),
+        confirmation::keep_volumes(cluster),
+        confirmation::keep_backups(cluster, observed),
         (refused_image.as_ref()).and_then(|it| keep_image(cluster, observed, it)),
         // This compares the whole spec with that of the pods, so it comes last.
         keep_data(cluster, observed),

@@ -10,6 +10,7 @@ mod apply;
 mod backup;
 mod build;
 mod cluster;
+mod confirmation;
 pub mod controller;
 pub mod crd;
 mod credentials;

@@ -94,7 +94,7 @@ impl Observed {
     ) -> Option<String> {
         let claim = self.claim_of(&member.name);
         let volume = claim.and_then(|it| it.spec.as_ref()?.volume_name.as_deref());
-        let problem = validate::blocker(cluster, self).map(|it| it.message);
+        let problem = validate::pod_problem(cluster, self).map(|it| it.message);
         problem.or_else(|| {
             member
                 .fails_on_any_volume(volume)

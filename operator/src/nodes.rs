@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use chat_admin::{
-    AddNodeRequest, BackupReport, BackupRequest, BootstrapRequest, CanStop, DecommissionRequest,
-    DrainRequest, FinalizeRequest, Health, Overview, Placement, RebalanceRequest, Refusals,
-    RetentionOutcome, RetentionRequest, RetentionStatus, SplitRequest, SplitStatus, Status,
+    AddNodeRequest, BackupReport, BackupRequest, Backups, BootstrapRequest, CanStop,
+    DecommissionRequest, DrainRequest, FinalizeRequest, Health, Overview, Placement,
+    RebalanceRequest, Refusals, RetentionOutcome, RetentionRequest, RetentionStatus, SplitRequest,
+    SplitStatus, Status,
 };
 use chat_client::admin::{Admin, AdminError};
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -19,7 +20,7 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 const FINALIZE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The node asks all others for their free space, and then commits the change.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(15);
-/// The node commits the start of a backup, and does not wait for its end.
+/// The node lists the backups, or commits the start of one and does not wait for its end.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a leadership transfer to finish before a leaderless shard is believed.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(700);
@@ -92,6 +93,8 @@ pub trait Nodes: Send + Sync {
     ) -> Reply<'a, RetentionOutcome>;
     /// Asks for the cluster's newest backup jobs and its role.
     fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport>;
+    /// The backups in the destination. A node lists them before its bootstrap too.
+    fn backups<'a>(&'a self, node: &'a Target) -> Reply<'a, Backups>;
     /// Declares that the cluster replaces the one that it was restored from.
     fn promote<'a>(&'a self, node: &'a Target) -> Reply<'a, ()>;
     /// Starts a backup, which the cluster completes by itself.
@@ -139,6 +142,10 @@ async fn within<T>(
 }
 
 impl Nodes for HttpNodes {
+    fn backups<'a>(&'a self, node: &'a Target) -> Reply<'a, Backups> {
+        async { within(BACKUP_TIMEOUT, admin(node).backups()).await }.boxed()
+    }
+
     fn promote<'a>(&'a self, node: &'a Target) -> Reply<'a, ()> {
         async {
             within(BACKUP_TIMEOUT, admin(node).promote())

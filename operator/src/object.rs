@@ -32,6 +32,10 @@ pub(crate) const BACKUP_DESTINATION: &str = "chat.dev/backup-destination";
 pub(crate) const RESTORES: &str = "chat.dev/restores";
 /// On pods: `mode` and `optional` of their restore as a JSON array, unless both have their defaults.
 pub(crate) const RESTORE_OPTIONS: &str = "chat.dev/restore-options";
+/// On claims: the UID of the ChatCluster that bootstrapped a cluster on the empty volume.
+pub(crate) const CREATED_BY: &str = "chat.dev/created-by";
+/// On claims: the `backup.retention` that applies to the existing backups, as JSON.
+pub(crate) const BACKUP_RETENTION: &str = "chat.dev/backup-retention";
 /// On claims: the UID of the ChatCluster that restored a backup onto the volume.
 pub(crate) const RESTORED_BY: &str = "chat.dev/restored-by";
 /// On claims: the role that the cluster last reported, such as `Owner` or `Copy`.

@@ -23,7 +23,7 @@ use crate::{
     nodes::{MembershipChange, Nodes, Refusal, Target},
     object::{self, Kind},
     observed::{Observed, is_bound, is_too_small},
-    retention, shards,
+    restore, retention, shards,
 };
 
 /// A failure of the media bucket counts for this long, as it does for `chatctl doctor`.
@@ -77,6 +77,13 @@ pub(crate) async fn observe(
         observed.storage_classes = classes.items;
     }
     ask_nodes(nodes, cluster, &mut observed).await;
+    if restore::may_miss_backups(cluster)
+        && observed.cluster_id(cluster).is_none()
+        && (observed.members.iter()).all(|it| it.is_in(Phase::AwaitingBootstrap))
+        && let Some(target) = target(cluster, &observed, &observed.members[0])
+    {
+        observed.earlier_backups = Some(nodes.backups(&target).await);
+    }
     if let Some(change) = observed.due_change(cluster, true) {
         observed.refusal = dry_run(nodes, cluster, &observed, &change).await;
     }

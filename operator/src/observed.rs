@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chat_admin::{
-    BackupReport, Overview, Phase, Placement, RetentionOutcome, RetentionStatus, SplitStatus,
+    BackupReport, Backups, Overview, Phase, Placement, RetentionOutcome, RetentionStatus,
+    SplitStatus,
 };
 use k8s_openapi::{
     api::{
@@ -94,6 +95,8 @@ pub(crate) struct Observed {
     pub(crate) placement: Option<Placement>,
     /// The backup jobs and the role of the cluster, as that node knows them.
     pub(crate) backups: Option<BackupReport>,
+    /// What the destination holds, if a bootstrap is due that could start an empty cluster beside it.
+    pub(crate) earlier_backups: Option<Result<Backups, String>>,
     /// Why a dry run of the decommission or rebalance that is due was refused.
     pub(crate) refusal: Option<Refusal>,
     /// The running or the last split. A node that is too old to split reports none.

@@ -80,16 +80,21 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     }
     // The budget closes before a drain begins, so that an eviction cannot stop a second node.
     actions.extend(Budget::of(cluster, observed, &step).actions(cluster));
-    // A refused route is neither created nor changed, and one that exists keeps serving.
+    // A refused route is neither created nor changed, and the objects that clients already use stay as they are.
     let is_route_refused = validate::plain_route(cluster).is_some();
-    let accepted = network
-        .iter()
-        .filter(|it| it.kind != Kind::HTTPRoute || !is_route_refused);
-    actions.extend(accepted.cloned().map(Action::Apply));
+    for object in &network {
+        let exists = observed.get(object.kind, &object.name).is_some();
+        let apply = Action::Apply(object.clone());
+        let waits = object.kind == Kind::HTTPRoute || (exists && apply.is_exposure(cluster));
+        if !(is_route_refused && waits) {
+            actions.push(apply);
+        }
+    }
     // This precedes the step, which may restart the member that is asked.
     actions.extend(crate::retention::due(cluster, observed).map(Action::SetRetention));
     actions.extend(step.actions);
-    actions.extend(remove_unused(cluster, observed, &network));
+    let unused = remove_unused(cluster, observed, &network).into_iter();
+    actions.extend(unused.filter(|it| !(is_route_refused && it.needs_exposure(cluster, observed))));
     // The member that is asked must not be about to stop.
     if step.draining != Some(observed.contact) {
         actions.extend(crate::backup::due(cluster, observed).map(Action::StartBackup));

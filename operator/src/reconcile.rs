@@ -227,6 +227,7 @@ impl Reconciler {
             namespace: namespace.to_owned(),
             uid: resource.uid().unwrap_or_default(),
             generation: resource.metadata.generation,
+            annotations: resource.annotations().clone(),
             spec: serde_json::from_value(part("spec"))?,
             default_image: status
                 .default_image

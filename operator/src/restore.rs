@@ -4,7 +4,7 @@ mod readiness;
 
 use chat_admin::{BackupReport, ClusterRole};
 
-pub(crate) use self::readiness::{missed, verdict as readiness};
+pub(crate) use self::readiness::{may_miss_backups, missed, verdict as readiness};
 use crate::{
     cluster::Cluster,
     crd::{RestoreMode, RestoreStatus},

@@ -5,6 +5,7 @@ use chat_admin::{Retention, RetentionOutcome, RetentionRequest};
 use crate::{
     cluster::Cluster,
     nodes::{Nodes, Target},
+    object::{CREATED_BY, annotation},
     observed::{Observed, ObservedRetention},
     validate::{Finding, Verdict},
 };
@@ -47,15 +48,22 @@ pub(crate) async fn observe(
     })
 }
 
+/// Whether this resource has bootstrapped the cluster on empty claims, and its first rollout is still running.
+fn is_new(cluster: &Cluster, observed: &Observed) -> bool {
+    let mut claims = observed.claims.iter();
+    cluster.status.current_version.is_none()
+        && claims.all(|it| annotation(&it.metadata, CREATED_BY) == Some(&cluster.uid))
+}
+
 /// The dry run of a change that could delete messages. A person confirms it by setting the limits with `chatctl`,
 /// because a rollback would bring back a confirmation in the spec together with the old limits.
 fn unconfirmed<'a>(cluster: &Cluster, observed: &'a Observed) -> Option<&'a RetentionOutcome> {
     let retention = observed.retention.as_ref()?;
     let outcome = retention.pending.as_ref()?;
     let change = outcome.change;
-    let is_new = cluster.status.current_version.is_none();
-    let has_nothing_to_lose = outcome.warning.is_none()
-        && (change.stored_bytes == 0 || (is_new && change.deleted_bytes == 0));
+    // The byte counts leave out the newest messages, so they cannot show that a cluster is empty.
+    let has_nothing_to_lose =
+        is_new(cluster, observed) && outcome.warning.is_none() && change.deleted_bytes == 0;
     // Resuming a paused retention needs a confirmation of its own.
     let is_harmless = has_nothing_to_lose
         || retention.is_paused == Some(true)

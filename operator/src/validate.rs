@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 use crate::{
     build::{apps, config, pods},
     cluster::{Cluster, claim_name},
-    crd::{PodPart, TlsMode},
+    crd::{PodPart, RestoreMode, TlsMode},
     layout::{Layout, doubles_to},
     object::{INSTANCE_LABEL, Kind, MANAGED_BY_LABEL, OPERATOR, Object, annotation},
     observed::{Observed, belongs_to, is_bound, is_too_small},
@@ -67,6 +67,11 @@ pub(crate) fn name_conflict<'a>(
 
 /// The first problem that keeps the operator from creating or restarting pods.
 pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    pod_problem(cluster, observed).or_else(|| plain_route(cluster))
+}
+
+/// The first problem with which a new pod could fail.
+pub(crate) fn pod_problem(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let mut keys = config::user_settings(cluster).into_keys();
     let mut variables = cluster.spec.pod_template.spec.env.iter();
     let managed = keys.find_map(|key| config::refusal(&key));
@@ -76,7 +81,6 @@ pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding>
         .or_else(|| reserved_name(cluster))
         .map(|message| Finding::new("InvalidSettings", message))
         .or_else(|| too_little_memory(cluster))
-        .or_else(|| plain_route(cluster))
         .or_else(|| restore_without_roles(cluster, observed))
         .or_else(|| missing_secret(cluster, observed))
         .or_else(|| missing_storage_class(cluster, observed))
@@ -138,9 +142,18 @@ pub(crate) fn plain_route(cluster: &Cluster) -> Option<Finding> {
 
 /// Such a version would act on the backups, files and webhooks of a source that still runs.
 fn restore_without_roles(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    let would_restore = cluster.spec.bootstrap.is_some() && observed.claims.is_empty();
-    let message = "spec.bootstrap needs chatd 0.1.6 or later, which also restores older backups. Raise spec.version.";
-    (would_restore && cluster.predates_roles()).then(|| Finding::new("InvalidSettings", message))
+    let mode = cluster.spec.bootstrap.as_ref()?.mode;
+    let message = if cluster.predates_roles() && observed.claims.is_empty() {
+        "spec.bootstrap needs chatd 0.1.6 or later, which also restores older backups. Raise spec.version."
+    } else if cluster.takes_over_unasked()
+        && mode == RestoreMode::Auto
+        && observed.cluster_id(cluster).is_none()
+    {
+        "With chatd 0.1.6, the mode Auto can replace a source that is only stopped. Raise spec.version, or set spec.bootstrap.mode to Copy or Replacement."
+    } else {
+        return None;
+    };
+    Some(Finding::new("InvalidSettings", message))
 }
 
 /// Nodes need the source of a restore until all of them have downloaded their shards.

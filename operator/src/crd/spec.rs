@@ -258,7 +258,7 @@ pub struct Retention {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Reclaim {
-    /// `Retain` keeps the claims, the certificate authorities and the signing key when the ChatCluster is deleted, and a new ChatCluster of the same name adopts them. `Delete` deletes them with all messages.
+    /// `Retain` keeps the claims, the certificate authorities and the signing key when the ChatCluster is deleted, and a new ChatCluster of the same name adopts them. `Delete` deletes them with all messages, once you have run the command in the condition `FieldsIgnored`.
     pub on_delete: ReclaimPolicy,
     /// `Retain` keeps the claim of a pod that a scale-in has emptied and removed, until a scale-out needs its name. `Delete` deletes it after the removal. A new pod never starts on such a claim.
     pub on_scale_in: ReclaimPolicy,

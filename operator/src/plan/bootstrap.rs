@@ -10,7 +10,7 @@ use super::{
     action::{Action, Operation, Progress, Step},
     roll::{ROLLING, wait_for},
 };
-use crate::{cluster::Cluster, member::Member, object::CONFIG, observed::Observed};
+use crate::{cluster::Cluster, confirmation, member::Member, object::CONFIG, observed::Observed};
 
 pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
     let members = &observed.members;
@@ -31,6 +31,9 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
             {
                 let message = format!("Pod {} is restarting.", members[ordinal].name);
                 return Step::working("Starting", message).with([Action::Restart(ordinal)]);
+            }
+            if let Some(finding) = confirmation::empty_start(cluster, observed) {
+                return Step::idle(Progress::Blocked(finding));
             }
             let message = "The operator is bootstrapping the cluster.";
             Step::working("Bootstrapping", message).with([Action::Bootstrap(request(members))])

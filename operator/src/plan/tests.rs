@@ -32,6 +32,7 @@ impl Case {
             namespace: "apps".into(),
             uid: "uid".into(),
             generation: None,
+            annotations: std::collections::BTreeMap::new(),
             spec: from_value(json!({"replicas": replicas, "storage": {"storageClassName": ""}}))
                 .unwrap(),
             status: from_value(json!({"clusterId": "c"})).unwrap(),

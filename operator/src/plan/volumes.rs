@@ -11,8 +11,8 @@ use crate::{
     layout::Layout,
     member::Member,
     object::{
-        AWAITS_SHARDS, CLUSTER_ID, Kind, LAYOUT, NEVER_PRUNE, NODE_ID, REMOVED, RESTORED_BY,
-        RESTORES, ROLE, annotation,
+        AWAITS_SHARDS, BACKUP_RETENTION, CLUSTER_ID, CREATED_BY, Kind, LAYOUT, NEVER_PRUNE,
+        NODE_ID, REMOVED, RESTORED_BY, RESTORES, ROLE, annotation,
     },
     observed::{Observed, is_too_small},
     restore,
@@ -53,6 +53,7 @@ fn annotations(
         // This precedes the bootstrap, so a reinstall can tell half of a backup from a cluster's data.
         let backup = member.annotation(RESTORES);
         annotations.push((RESTORES, backup.map(str::to_owned)));
+        annotations.push((CREATED_BY, Some(cluster.uid.clone())));
         annotations.push((RESTORED_BY, backup.map(|_| cluster.uid.clone())));
     } else if let Some(member) = member.filter(|it| it.is_in(Phase::Starting))
         && let Some(backup) = observed.unmarked_restore(cluster, member)
@@ -69,6 +70,11 @@ fn annotations(
             report.role
         };
         annotations.push((ROLE, Some(restore::role_name(role).to_owned())));
+    }
+    if let Some(backup) = &cluster.spec.backup
+        && (cluster.status.backup.iter()).any(|it| it.last_success.is_some())
+    {
+        annotations.push((BACKUP_RETENTION, Some(json!(backup.retention).to_string())));
     }
     let status = member.and_then(|it| it.status.as_ref());
     if let Some(status) = status.filter(|it| it.cluster.is_some()) {
@@ -120,12 +126,7 @@ fn patch(
     // The claims belong to the ChatCluster and not to the StatefulSet, whose deletion by hand must
     // not delete data.
     let owners = claim.owner_references();
-    let is_empty = annotation(&claim.metadata, CLUSTER_ID).is_none()
-        && observed
-            .members
-            .get(ordinal)
-            .is_some_and(|it| it.is_in(Phase::AwaitingBootstrap));
-    let is_owned = (is_empty && cluster.owns_data()) || cluster.owns_existing(&claim.metadata);
+    let is_owned = cluster.owns_data();
     if owners.iter().any(|it| it.uid == cluster.uid) != is_owned {
         let others = owners
             .iter()

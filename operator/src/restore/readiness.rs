@@ -34,6 +34,13 @@ pub(crate) fn missed(cluster: &Cluster, observed: &Observed) -> Option<Finding> 
     destination_in_use(observed).filter(|_| reads_elsewhere(bootstrap, backup))
 }
 
+/// Whether a new cluster could start empty although `spec.backup.destination` holds backups.
+pub(crate) fn may_miss_backups(cluster: &Cluster) -> bool {
+    let mut sources = cluster.spec.bootstrap.iter();
+    (cluster.spec.backup.as_ref())
+        .is_some_and(|backup| sources.all(|it| it.optional && reads_elsewhere(it, backup)))
+}
+
 fn reads_elsewhere(bootstrap: &Bootstrap, backup: &Backup) -> bool {
     let (source, destination) = (&bootstrap.source, &backup.destination);
     source.url.trim_end_matches('/') != destination.url.trim_end_matches('/')

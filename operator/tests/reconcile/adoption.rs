@@ -91,20 +91,12 @@ async fn new_and_existing_signing_keys_have_the_encoding_that_openssl_reads() {
 }
 
 #[tokio::test]
-async fn the_uninstall_of_a_failed_release_deletes_nothing_that_it_adopted() {
-    let mut rig = Rig::running().await;
-    rig.delete_cluster().await;
-    for (spec, kept) in [
-        (
-            json!({"settings": {"edge": {"no_such_setting": 1}}}),
-            (3, 2),
-        ),
-        (json!({"retention": {"age": "1s"}}), (3, 2)),
-        (json!({}), (0, 0)),
-    ] {
-        rig.set(&json!({"storage": {"reclaim": {"onDelete": "Delete"}}}));
-        rig.change(spec).await;
+async fn an_unconfirmed_uninstall_deletes_neither_new_nor_adopted_volumes() {
+    let mut rig = Rig::new(crate::fake::World::new());
+    for _ in 0..2 {
+        rig.change(json!({"storage": {"reclaim": {"onDelete": "Delete"}}}))
+            .await;
         rig.delete_cluster().await;
-        assert_eq!(rig.claims_and_secrets(), kept);
+        assert_eq!(rig.claims_and_secrets(), (3, 2));
     }
 }

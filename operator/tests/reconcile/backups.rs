@@ -91,6 +91,30 @@ async fn each_time_of_the_schedule_gets_one_backup_and_missed_times_share_one() 
 }
 
 #[tokio::test]
+async fn lower_limits_delete_no_backup_until_a_person_confirms_them() {
+    async fn next_limits(rig: &mut Rig) -> Value {
+        rig.after_minutes(24 * 60).await;
+        end_backup(rig, None).await;
+        let request = rig.world().backup_requests.last().cloned().unwrap();
+        json!([request.keep_last, request.max_age_s.map(|it| it / 86_400)])
+    }
+    let mut rig = daily(json!({"retention": {"count": 7}})).await;
+    end_backup(&mut rig, None).await;
+    let retention = |count: i32, age: Option<&str>| json!({"backup": {"retention": {"count": count, "age": age}}});
+    for lower in [retention(2, None), retention(9, Some("3d"))] {
+        rig.change(lower).await;
+        assert_eq!(next_limits(&mut rig).await, json!([7, 0]));
+    }
+    rig.confirm("FieldsIgnored").await;
+    assert_eq!(next_limits(&mut rig).await, json!([9, 3]));
+    // A higher limit applies at once, and the earlier confirmation does not cover its rollback.
+    for age in ["30d", "3d"] {
+        rig.change(retention(9, Some(age))).await;
+        assert_eq!(next_limits(&mut rig).await, json!([9, 30]));
+    }
+}
+
+#[tokio::test]
 async fn a_failure_is_reported_until_a_retry_succeeds() {
     let mut rig = daily(json!({})).await;
     end_backup(&mut rig, Some("the store refused the credentials")).await;
@@ -109,7 +133,7 @@ async fn a_failure_is_reported_until_a_retry_succeeds() {
 
 #[tokio::test]
 async fn a_request_starts_one_backup_wherever_the_operator_stops() {
-    let mut first = daily(json!({})).await;
+    let mut first = daily(json!({"retention": {"count": 1}})).await;
     end_backup(&mut first, None).await;
     first.set(&json!({"backup": {"requestedAt": "now", "retention": {"count": 2}}}));
     let stops = first.settle_and_collect_stops().await;
@@ -231,7 +255,7 @@ async fn media_gets_its_bucket_keys_and_limits() {
 
 #[tokio::test]
 async fn no_backup_starts_until_every_pod_encrypts_and_thins_as_the_spec_says() {
-    let mut rig = daily(json!({"schedule": null})).await;
+    let mut rig = daily(json!({"schedule": null, "retention": {"count": 10}})).await;
     let changes = [
         json!({"encryptionKeysSecretRef": {"name": "s3", "key": "ca"}}),
         json!({"retention": {"count": 12, "hourly": 24}}),

@@ -102,6 +102,38 @@ async fn a_route_for_all_listeners_stops_no_pod_and_serves_only_if_the_spec_allo
 }
 
 #[tokio::test]
+async fn a_refused_route_leaves_the_earlier_entrance_as_it_is() {
+    let service = json!({"type": "LoadBalancer", "mode": "Split"});
+    for listeners in [
+        json!({"service": service}),
+        json!({"ingress": {"host": "chat.example.com"}}),
+    ] {
+        let mut rig = Rig::with(json!({"listeners": listeners})).await;
+        let entrance = |rig: &Rig| ["services", "ingresses"].map(|it| rig.get(it, "chat"));
+        let before = entrance(&rig);
+        let route = json!({"parentRefs": [{"name": "public"}]});
+        rig.change(json!({"listeners": {"ingress": null, "httpRoute": route}}))
+            .await;
+        assert_eq!(rig.condition("SpecValid"), "False RouteWithoutTls");
+        assert_eq!(entrance(&rig), before);
+    }
+}
+
+#[tokio::test]
+async fn a_lost_node_is_replaced_while_a_route_is_refused() {
+    let mut rig = Rig::with_failover().await;
+    let node = rig.node("chat-1");
+    rig.change(json!({"listeners": {"httpRoute": {"parentRefs": [{"name": "public"}]}}}))
+        .await;
+    rig.kill_node_of("chat-1");
+    rig.settle().await;
+    rig.after_minutes(11).await;
+    assert_ne!(rig.node("chat-1"), node);
+    assert_eq!(rig.replicas(), [65; 3]);
+    assert_eq!(rig.status()["readyReplicas"], 3);
+}
+
+#[tokio::test]
 async fn an_ingress_lets_the_parts_of_uploads_pass_nginx() {
     let size = "nginx.ingress.kubernetes.io/proxy-body-size";
     let rig = Rig::with(json!({

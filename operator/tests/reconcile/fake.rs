@@ -65,6 +65,10 @@ pub(crate) struct World {
     /// The retention limits of the cluster.
     pub(crate) retention: chat_admin::Retention,
     pub(crate) is_retention_paused: bool,
+    /// All messages are still in the log, so a dry run of retention counts no byte.
+    pub(crate) lacks_segments: bool,
+    /// The list of the backups in the destination, unless that is empty.
+    pub(crate) destination: Option<Result<chat_admin::Backups, String>>,
     /// The nodes cannot apply retention limits, as before an upgrade is finalized.
     pub(crate) lacks_retention: bool,
     /// The newest backup jobs of the cluster.

@@ -154,6 +154,7 @@ async fn a_new_resource_adopts_the_volumes_and_keys_of_a_deleted_one() {
 #[tokio::test]
 async fn the_policy_delete_removes_volumes_with_the_resource_but_not_with_the_stateful_set() {
     let mut rig = Rig::with(json!({"storage": {"reclaim": {"onDelete": "Delete"}}})).await;
+    rig.confirm("FieldsIgnored").await;
     rig.remove("statefulsets", "chat");
     rig.settle().await;
     assert_eq!(rig.condition("Ready"), "True Serving");
@@ -162,9 +163,13 @@ async fn the_policy_delete_removes_volumes_with_the_resource_but_not_with_the_st
 }
 
 #[tokio::test]
-async fn a_return_to_the_policy_retain_keeps_the_volumes() {
+async fn a_rollback_to_the_policy_delete_needs_a_new_confirmation() {
     let mut rig = Rig::with(json!({"storage": {"reclaim": {"onDelete": "Delete"}}})).await;
+    rig.confirm("FieldsIgnored").await;
     rig.change(json!({"storage": null})).await;
+    rig.change(json!({"storage": {"reclaim": {"onDelete": "Delete"}}}))
+        .await;
+    rig.assert_condition("FieldsIgnored", "True Irreversible", "confirm-delete");
     rig.delete_cluster().await;
     assert_eq!(rig.claims_and_secrets(), (3, 2));
 }

@@ -108,6 +108,7 @@ async fn no_pod_stops_before_the_stateful_set_controller_has_seen_the_template()
 #[tokio::test]
 async fn no_pod_starts_on_claims_that_the_garbage_collector_has_yet_to_delete() {
     let mut rig = Rig::with(json!({"storage": {"reclaim": {"onDelete": "Delete"}}})).await;
+    rig.confirm("FieldsIgnored").await;
     rig.world().stalled.insert("persistentvolumeclaims".into());
     rig.delete_cluster().await;
     rig.change(json!({})).await;

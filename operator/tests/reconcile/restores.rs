@@ -120,6 +120,43 @@ async fn a_version_that_cannot_act_as_a_copy_restores_nothing() {
 }
 
 #[tokio::test]
+async fn a_version_that_would_take_over_unasked_needs_a_mode() {
+    let mut rig = not_started().await;
+    rig.set(&json!({"version": "0.1.6"}));
+    rig.change(bootstrap(json!({}))).await;
+    rig.assert_condition("SpecValid", "False InvalidSettings", "spec.bootstrap.mode");
+    assert!(rig.images().is_empty());
+    rig.change(bootstrap(json!({"mode": "Copy"}))).await;
+    assert_eq!(config(&rig)["restore"]["mode"], "copy");
+}
+
+#[tokio::test]
+async fn no_empty_cluster_starts_beside_backups_until_they_are_restored_or_a_person_confirms() {
+    for restores in [true, false] {
+        let mut rig = not_started().await;
+        rig.world().destination = Some(Err("the keys are refused".into()));
+        rig.change(json!({"reconcile": null, "backup": {"destination": bucket("backups")}}))
+            .await;
+        rig.assert_condition("Progressing", "False DestinationUnreadable", "are refused");
+        let mut found = chat_admin::Backups::default();
+        found.backups.push(chat_admin::Backup::default());
+        rig.world().destination = Some(Ok(found));
+        let elsewhere = json!({"source": bucket("bakcups"), "optional": true});
+        for source in [elsewhere, Value::Null] {
+            rig.change(json!({"bootstrap": source})).await;
+            rig.assert_condition("Progressing", "False DestinationInUse", "spec.bootstrap");
+        }
+        assert!(rig.world().bootstraps.is_empty());
+        if restores {
+            rig.change(bootstrap(json!({"optional": true}))).await;
+        } else {
+            rig.confirm("Progressing").await;
+        }
+        assert_eq!(rig.condition("Progressing"), "False Complete");
+    }
+}
+
+#[tokio::test]
 async fn a_copy_takes_no_backup_until_the_spec_promotes_it() {
     let mut rig = not_started().await;
     rig.world().backup_report.role = ClusterRole::Copy;

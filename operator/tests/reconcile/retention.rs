@@ -61,9 +61,22 @@ async fn a_lower_limit_waits_for_a_confirmation_and_a_higher_one_applies_without
 #[tokio::test]
 async fn a_reinstall_does_not_lower_the_limits_of_the_volumes_that_it_adopts() {
     let mut rig = Rig::running().await;
-    rig.delete_cluster().await;
-    rig.change(json!({"retention": {"size": "1Gi"}})).await;
+    for retention in [json!({"size": "1Gi"}), json!({"age": "7d"})] {
+        rig.delete_cluster().await;
+        rig.change(json!({"retention": retention})).await;
+        assert_eq!(limits(&rig), "off");
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_without_segments_keeps_its_limits_unless_retention_is_paused() {
+    let mut rig = Rig::running().await;
+    rig.world().lacks_segments = true;
+    rig.change(json!({"retention": {"age": "7d"}})).await;
     assert_eq!(limits(&rig), "off");
+    rig.world().is_retention_paused = true;
+    rig.settle().await;
+    assert_eq!(limits(&rig), "age 7d");
 }
 
 #[tokio::test]

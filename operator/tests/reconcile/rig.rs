@@ -296,6 +296,17 @@ impl Rig {
         assert!(text(&condition["message"]).contains(message), "{condition}");
     }
 
+    /// Runs the `kubectl annotate` command in the message of a condition, and settles.
+    pub(crate) async fn confirm(&mut self, name: &str) {
+        let condition = self.find_condition(name);
+        let mut words = text(&condition["message"]).split(' ');
+        let annotation = words.find_map(|it| it.split_once('='));
+        let (key, value) = annotation.expect("the message has a command");
+        let patch = json!({"metadata": {"annotations": {key: value}}});
+        self.patch("chatclusters", "chat", &patch);
+        self.settle().await;
+    }
+
     /// The image of each pod, by name.
     pub(crate) fn images(&self) -> Vec<String> {
         let pods = self.world().all("pods");

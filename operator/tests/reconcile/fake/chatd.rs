@@ -1,10 +1,10 @@
 //! A model of chatd's admin API. A node's ID is the UID of its claim.
 
 use chat_admin::{
-    BackupJob, BackupJobState, BackupReport, BackupRequest, BootstrapRequest, CanStop, ClusterNode,
-    ClusterRole, Health, Overview, Phase, Placement, RaftGroup, Refusals, Replica, ReplicaState,
-    RetentionChange, RetentionOutcome, RetentionRequest, RetentionStatus, ShardPlacement,
-    SplitStatus, Status,
+    BackupJob, BackupJobState, BackupReport, BackupRequest, Backups, BootstrapRequest, CanStop,
+    ClusterNode, ClusterRole, Health, Overview, Phase, Placement, RaftGroup, Refusals, Replica,
+    ReplicaState, RetentionChange, RetentionOutcome, RetentionRequest, RetentionStatus,
+    ShardPlacement, SplitStatus, Status,
 };
 use chat_operator::nodes::{MembershipChange, Nodes, Refusal, Reply, Target};
 use serde_json::Value;
@@ -396,17 +396,27 @@ impl Nodes for Fake {
                 if !request.dry_run {
                     world.retention = retention;
                 }
+                let stored_bytes = if world.lacks_segments {
+                    0
+                } else {
+                    STORED_BYTES
+                };
                 let kept = Some(retention.size_bytes).filter(|bytes| *bytes > 0);
                 let change = RetentionChange {
                     previous,
                     retention,
                     applied: !request.dry_run,
-                    stored_bytes: STORED_BYTES,
-                    deleted_bytes: kept.map_or(0, |kept| STORED_BYTES.saturating_sub(kept)),
+                    stored_bytes,
+                    deleted_bytes: kept.map_or(0, |kept| stored_bytes.saturating_sub(kept)),
                 };
                 RetentionOutcome::new(change, kept.map(|_| "the limits may delete more".into()))
             },
         )
+    }
+
+    fn backups<'a>(&'a self, node: &'a Target) -> Reply<'a, Backups> {
+        let answer = self.ask(node, None, |world, _| world.destination.clone());
+        Box::pin(async { answer.await?.unwrap_or_else(|| Ok(Backups::default())) })
     }
 
     fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport> {
