@@ -2074,7 +2074,7 @@ spec:
                     properties:
                       onDelete:
                         default: Retain
-                        description: '`Retain` keeps the claims, the certificate authorities and the signing key when the ChatCluster is deleted, and a new ChatCluster of the same name adopts them. `Delete` deletes them with all messages.'
+                        description: '`Retain` keeps the claims, the certificate authorities and the signing key when the ChatCluster is deleted, and a new ChatCluster of the same name adopts them. `Delete` deletes them with all messages, once you have run the command in the condition `FieldsIgnored`.'
                         enum:
                         - Retain
                         - Delete
