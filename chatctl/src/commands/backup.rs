@@ -186,6 +186,18 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
             "the nodes' logs name them under \"an erasure keeps an unknown file\"; once the source is gone, `chatctl cluster promote` searches again; remove the remaining files only if no other cluster and no later user of that name needs them",
         ));
     }
+    if report.lacks_removals {
+        notes.push((
+            "the restore could not repeat all later revocations, bans and deletions".to_owned(),
+            "repeat those that the file UNREPEATED_REMOVALS in this node's data directory lists, and delete that file",
+        ));
+    }
+    if report.lacks_restored_files {
+        notes.push((
+            "the restore lacks media files that are missing or corrupt in its backup".to_owned(),
+            "put back or delete those that the file MISSING_MEDIA in this node's data directory lists, and delete that file",
+        ));
+    }
     if report.restores_media {
         notes.push((
             "the cluster still restores the media files that its storage lacks".to_owned(),

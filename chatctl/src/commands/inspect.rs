@@ -37,6 +37,8 @@ mod rows;
 
 /// The system shard, which holds the cluster's settings and its generation.
 const SYSTEM: u16 = 0;
+/// Without this file, a node would take its repaired directory for a disk snapshot, and start as a copy.
+const REPAIRED: &str = "REPAIRED";
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -114,13 +116,19 @@ pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
         ));
     }
     if options.restored {
+        // The snapshot may have been taken between a repair and the next start.
+        let repaired = options.data.join(REPAIRED);
+        if repaired.try_exists()? {
+            std::fs::remove_file(repaired)?;
+        }
         return restored(global, &*storage);
     }
     if let Some(shard) = options.accept_loss {
+        let is_snapshot =
+            loss::pending(&*storage)?.contains(&SYSTEM) || options.data.join("ROLE_DUE").exists();
         accept_loss(global, storage, shard, options.begin_empty)?;
-        if shard == SYSTEM {
-            // Without this file, the node would take its directory for a disk snapshot, and start as a copy.
-            std::fs::File::create(options.data.join("REPAIRED"))?;
+        if shard == SYSTEM && !is_snapshot {
+            std::fs::File::create(options.data.join(REPAIRED))?;
         }
         return Ok(());
     }

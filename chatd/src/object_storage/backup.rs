@@ -13,7 +13,7 @@ pub(crate) mod media;
 pub(crate) mod offline;
 pub(crate) mod plan;
 mod progress;
-mod removals;
+pub(crate) mod removals;
 pub(crate) mod runner;
 mod schedule;
 pub(crate) mod selection;

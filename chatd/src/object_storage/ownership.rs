@@ -89,6 +89,8 @@ pub(crate) struct Ownership {
     /// Set once `neighbours` has its first value.
     surveyed: SetOnce<()>,
     source: Option<Location>,
+    /// `restore.url`, unless it is `backup.url` too.
+    earlier: Option<Source>,
     folder: PrivateDir,
     /// The content of [`FILE`].
     uncommitted: ArcSwapOption<Provenance>,
@@ -106,7 +108,9 @@ impl Ownership {
             .transpose();
         let uncommitted = uncommitted
             .with_context(|| format!("{} is corrupt", folder.path().join(FILE).display()))?;
+        let own = Destination::of(settings)?.map(|it| it.location);
         Ok(Self {
+            earlier: Source::of(settings)?.filter(|it| Some(&it.location) != own.as_ref()),
             backups: Destination::of(settings)?
                 .map(|it| Location::new("backup.url", lease_s, move || it.objects())),
             media: Place::configured(settings, true)?
@@ -123,6 +127,15 @@ impl Ownership {
 
     pub(crate) fn own_locations(&self) -> impl Iterator<Item = &Location> {
         self.backups.iter().chain(&self.media)
+    }
+
+    /// Whether `restore.url` is an earlier destination that visibly holds backups of these clusters.
+    pub(crate) async fn has_earlier_backups(&self, clusters: &[u64]) -> bool {
+        let Some(Ok(repository)) = self.earlier.as_ref().map(Source::open) else {
+            return false;
+        };
+        let ids = repository.ids(clusters).await;
+        ids.is_ok_and(|it| !it.is_empty())
     }
 
     /// This node's decision, while shard 0 lacks it.

@@ -20,6 +20,7 @@ pub fn problems(settings: &Settings) -> Vec<String> {
         logging::filter(settings).map(drop),
         (settings.logging.audit.as_deref()).map_or(Ok(()), logging::audit::check),
         volume::check(settings),
+        super::cluster_settings::Values::check_stored_shards(settings),
         super::memory::check(settings, settings.cluster.shards, memory_limit()),
         key_pair(tls.certificate.as_ref(), tls.key.as_ref()).context("tls.certificate and tls.key"),
         key_pair(admin.certificate.as_ref(), admin.key.as_ref())

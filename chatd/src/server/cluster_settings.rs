@@ -71,6 +71,17 @@ impl Values {
         Ok(())
     }
 
+    /// Like [`Self::check_shards`], for a directory that is not open. It passes one that this user cannot open.
+    pub(super) fn check_stored_shards(settings: &Settings) -> Result<()> {
+        let has_started = settings.data.join(FILE).exists();
+        let Some(Ok(data)) = has_started.then(|| PrivateDir::open(&settings.data)) else {
+            return Ok(());
+        };
+        let record = peer::ClusterConfig::read(&data)?;
+        let shards = super::cluster::shard_count(settings, record.as_ref())?;
+        Self::of(settings).check_shards(Self::previous(&data)?, shards)
+    }
+
     /// The limits that differ from `previous`. Each node sizes its buffers by the first three, so with other nodes
     /// those only fall here.
     fn changes(self, previous: Self, has_peers: bool) -> SettingsChange {

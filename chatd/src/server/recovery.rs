@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::cluster;
 use super::data::Data;
-use super::snapshot::{ERASURES_DUE, REPAIRED};
+use super::snapshot::{self, ERASURES_DUE};
 use crate::base::clock;
 use crate::peer::{self, Certificates, ClusterConfig};
 use crate::settings::Settings;
@@ -89,7 +89,7 @@ pub fn run(settings: &Settings, is_confirmed: bool, out: &mut impl Write) -> Res
 
     let alone = record.with_topology(Arc::new(recovery.topology.clone()));
     check_others_stopped(settings, &data, &record)?;
-    data.folder().replace(REPAIRED, &[])?;
+    snapshot::note_repair(&data)?;
     alone.write(data.folder())?;
     survivor.commit(&recovery).with_context(failed)?;
     let done = "Done. Start the node without --force-new-cluster, and then add nodes with `chatctl cluster add --replication 3`.";

@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::data::Data;
 use super::{cluster, erasure_list, lost_shards, removal_list, role, upgrade_check};
 use crate::base::clock;
-use crate::object_storage::backup::download::Download;
+use crate::object_storage::backup::download::{Download, MISSING_MEDIA};
 use crate::object_storage::backup::media::rows::Rows;
+use crate::object_storage::backup::removals::UNREPEATED;
 use crate::object_storage::backup_format::manifest::LATEST;
 use crate::object_storage::backup_jobs;
 use crate::object_storage::destination::Source;
@@ -341,9 +342,19 @@ pub(super) async fn finish(
         tokio::time::sleep(role::POLL).await;
     }
     role::after_backup(skipped, settings, ownership, caller).await?;
-    tracing::info!(
-        backup = progress.backup,
-        "the restore is complete; `chatctl cluster retention --resume` lets retention delete again"
-    );
+    let mut gaps = vec![MISSING_MEDIA, UNREPEATED];
+    gaps.retain(|it| data.path().join(it).exists());
+    if gaps.is_empty() {
+        tracing::info!(
+            backup = progress.backup,
+            "the restore is complete; `chatctl cluster retention --resume` lets retention delete again"
+        );
+    } else {
+        tracing::warn!(
+            backup = progress.backup,
+            lists = ?gaps,
+            "the restore lacks a part of the data: run `chatctl doctor`"
+        );
+    }
     progress.write(data, Stage::Done)
 }

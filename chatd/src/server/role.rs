@@ -117,7 +117,10 @@ pub(super) async fn after_snapshot(
     drop(backup_jobs::end(caller, EndBackupJob::default()).await);
     let standing = until_answered(|| ownership.refresh(caller)).await;
     let (holder, mut decision) = (&standing.holder, standing.provenance.clone());
-    let role = ownership.decide(mode, holder, holder.cluster).await?;
+    let mut role = ownership.decide(mode, holder, holder.cluster).await?;
+    if role == Role::Owner && standing.is_finalized && ownership.hides_source(holder).await? {
+        role = Role::Successor;
+    }
     if !decision.role().acts_as_copy() {
         decision.lacks_media = false;
         (decision.source, decision.source_has_leases) = (holder.cluster, standing.is_finalized);

@@ -103,12 +103,15 @@ pub(super) fn spawn_tasks(
         Arc::clone(ownership).run(caller.clone(), destination.cloned(), Arc::clone(metrics));
     tokio::spawn(watchdog.task("leases", Box::pin(leases)));
     if let Some(destination) = destination.cloned() {
-        sessions.removals.start();
+        sessions
+            .removals
+            .start(removal_list::saved(&settings.data)?);
         let removals = removal_list::follow(
             destination.clone(),
             Arc::clone(ownership),
             caller.clone(),
             Arc::clone(metrics),
+            settings.data.clone(),
         );
         tokio::spawn(watchdog.task("removal list", removals));
         let follow = erasure_list::follow(

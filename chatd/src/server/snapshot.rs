@@ -28,13 +28,25 @@ pub(super) const ERASURES_DUE: &str = "ERASURES_DUE";
 const PAUSE_DUE: &str = "PAUSE_DUE";
 const ROLE_DUE: &str = "ROLE_DUE";
 /// An empty file, with which a forced recovery or an accepted loss shows that the directory is no snapshot.
-pub(super) const REPAIRED: &str = "REPAIRED";
+const REPAIRED: &str = "REPAIRED";
 /// The pause after shard 0 has not answered.
 const RETRY: Duration = Duration::from_millis(500);
 
+fn is_marked(data: &Data) -> Result<bool> {
+    Ok(loss::pending(&Disk::new(data.path())?)?.contains(&SYSTEM.0))
+}
+
+/// Records a repair, unless the directory is a snapshot whose role is still to be decided.
+pub(super) fn note_repair(data: &Data) -> Result<()> {
+    if !is_marked(data)? && !data.path().join(ROLE_DUE).try_exists()? {
+        data.folder().replace(REPAIRED, &[])?;
+    }
+    Ok(())
+}
+
 /// Records what is due, if the data directory is marked as restored.
 pub(super) fn note(data: &Data) -> Result<()> {
-    if loss::pending(&Disk::new(data.path())?)?.contains(&SYSTEM.0) {
+    if is_marked(data)? {
         data.folder().replace(ERASURES_DUE, &[])?;
         data.folder().replace(PAUSE_DUE, &[])?;
         data.folder().replace(ROLE_DUE, &[])?;

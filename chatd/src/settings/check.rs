@@ -181,6 +181,13 @@ fn locations(settings: &Settings, wrong: &mut impl FnMut(&str)) {
                  write an absolute path, or a bucket like s3://bucket/prefix"
             ));
         }
+        let data = std::path::absolute(&settings.data);
+        if key == "backup.url" && data.is_ok_and(|it| folder.starts_with(it)) {
+            wrong(
+                "`backup.url` is inside the data directory, so the backups would be lost with it: move that \
+                 folder to another disk, or use a bucket",
+            );
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! Reads the list of erasures from shard 0.
 
-use chat_proto::{error::Refusal, ids::ShardId};
+use chat_proto::{
+    error::Refusal,
+    ids::{InboxKey, ShardId},
+};
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::erasure::{Found, Query};
 use chatd_core::rpc::service::{self, Call, Reply};
@@ -15,6 +18,19 @@ pub(crate) async fn call_erasure(
     call: Call,
 ) -> Result<Found, Refusal> {
     match caller.call(shard, call).await? {
+        Reply::Erasure(found) => Ok(*found),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Makes a read at the shard that owns a key.
+pub(crate) async fn ask_home(
+    caller: &Caller,
+    key: InboxKey,
+    query: Query,
+) -> Result<Found, Refusal> {
+    let call = Call::Read(service::Query::Erasure(query));
+    match caller.call_home(key, call).await? {
         Reply::Erasure(found) => Ok(*found),
         _ => Err(unexpected()),
     }

@@ -10,8 +10,8 @@ use std::{
 };
 
 use chat_proto::{
-    frame::{Body, group_change::Kind},
-    ids::SessionId,
+    frame::{Body, GroupState, group_change::Kind},
+    ids::{MsgId, SessionId},
 };
 use chatd_core::rpc::request::Request;
 use chatd_core::rpc::service::Call;
@@ -90,6 +90,15 @@ pub(crate) struct Removal {
     pub name: String,
     #[serde(default)]
     pub reason: String,
+    /// The event that it has made in its group, or 0.
+    #[serde(default)]
+    pub msg_id: i64,
+    /// Whether a ban has ended the membership. The user may join again once that ban has ended.
+    #[serde(default)]
+    pub by_ban: bool,
+    /// The ids that the deleted webhooks of this name had.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<u64>,
 }
 
 impl Removal {
@@ -102,7 +111,31 @@ impl Removal {
             until_ms: 0,
             name: String::new(),
             reason: String::new(),
+            msg_id: 0,
+            by_ban: false,
+            endpoints: Vec::new(),
         }
+    }
+
+    /// Removes the texts that an erasure must reach.
+    pub(crate) fn clear_texts(&mut self) {
+        self.name.clear();
+        self.reason.clear();
+    }
+
+    /// Adds what the group has answered, and returns whether the record still counts.
+    fn complete(&mut self, answer: &GroupState) -> bool {
+        self.msg_id = answer.msg_id;
+        if answer.msg_id == 0 {
+            // Without an event, a repeated request has no time, and a ban has removed nobody.
+            let needs_time = self.is_undone || matches!(self.subject, Subject::Group(_));
+            return !(self.by_ban || answer.duplicate && needs_time);
+        }
+        if answer.duplicate {
+            // The first answer may have been lost. Its time keeps the record from overriding a later one.
+            self.unix_ms = self.unix_ms.min(MsgId(answer.msg_id).unix_ms());
+        }
+        true
     }
 
     fn of_sanction(app: &str, group: Option<u64>, user: u64, change: &SanctionChange) -> Self {
@@ -148,7 +181,10 @@ impl Removal {
                 (!op.continues_deletion).then(|| Self::new(app, Subject::Group(group), false));
             return Vec::from_iter(first);
         }
-        let member = |user, is_added| Self::new(app, Subject::Member { group, user }, is_added);
+        let member = |user, is_added| Self {
+            by_ban: op.sanction.is_some(),
+            ..Self::new(app, Subject::Member { group, user }, is_added)
+        };
         let users = || op.members.iter().map(|it| it.user);
         // Only a group with an external id can have the id of a deleted one.
         let has_external_id = op.data.as_ref().is_some_and(|it| it.external_id.is_some());
@@ -176,7 +212,10 @@ impl Removal {
             }
             Call::Webhook(change) => {
                 let subject = Subject::Webhook(change.endpoint.name.clone());
-                Self::new(&change.endpoint.app, subject, !change.delete)
+                Self {
+                    endpoints: Vec::from_iter(change.delete.then_some(change.endpoint.id)),
+                    ..Self::new(&change.endpoint.app, subject, !change.delete)
+                }
             }
             Call::Policy(change) => {
                 let limits = change.limits.as_ref()?;
@@ -236,8 +275,9 @@ struct Waiting {
 pub(crate) struct Recorder {
     asked: OnceLock<Box<[Mutex<Asked>]>>,
     waiting: Mutex<Waiting>,
-    /// Whoever stores the waiting removals holds this, so that none is stored twice or skipped.
-    pub storing: tokio::sync::Mutex<()>,
+    /// Whoever stores the waiting removals holds this, so that none is stored twice or skipped. It counts those that
+    /// a copy has saved in its data directory.
+    pub storing: tokio::sync::Mutex<usize>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -245,7 +285,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Recorder {
-    pub(crate) fn start(&self) {
+    /// Starts with the removals that an earlier run has left.
+    pub(crate) fn start(&self, left: Vec<Removal>) {
+        lock(&self.waiting).removals = left;
         self.asked
             .get_or_init(|| (0..STRIPES).map(|_| Mutex::default()).collect());
     }
@@ -277,17 +319,22 @@ impl Recorder {
         let Some(mut removals) = asked.filter(|_| is_success) else {
             return;
         };
-        // A repeated request changes nothing, so it must neither undo a later removal nor delete a later group.
-        if matches!(answer, ToSession::Answer { body: Body::GroupState(it), .. } if it.duplicate) {
-            removals.retain(|it| !it.is_undone && !matches!(it.subject, Subject::Group(_)));
-        }
+        let unix_ms = clock::now().unix_ms;
+        removals.retain_mut(|it| {
+            it.unix_ms = unix_ms;
+            match answer {
+                ToSession::Answer {
+                    body: Body::GroupState(state),
+                    ..
+                } => it.complete(state),
+                _ => true,
+            }
+        });
         let mut waiting = lock(&self.waiting);
         if waiting.removals.len() >= MAX_WAITING {
             waiting.dropped += removals.len();
             return;
         }
-        let unix_ms = clock::now().unix_ms;
-        removals.iter_mut().for_each(|it| it.unix_ms = unix_ms);
         waiting.removals.append(&mut removals);
     }
 

@@ -1,18 +1,20 @@
 //! Repeats the revocations, bans and deletions that a restored cluster has forgotten. The server makes each of them.
 
+mod newer;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body, target::To},
-    ids::{ConversationId, UserId},
+    ids::{ConversationId, GroupId, UserId},
     limits::Limits,
 };
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::replication::router;
 use chatd_core::rpc::request::{GroupRead, Request, ToShard};
-use chatd_core::rpc::service::Call;
+use chatd_core::rpc::service::{Call, erasure};
 use chatd_core::runtime::dispatch::acting::Actor;
 use chatd_core::schema::command::accounts::{Account, AccountChange, RevokeDevice};
 use chatd_core::schema::command::media::{MediaChange, MediaStep};
@@ -28,44 +30,87 @@ use super::apps;
 use super::erasure::SERVER_NAME;
 use crate::base::clock;
 use crate::shards::caller::{Caller, unexpected};
+use crate::shards::erasures;
 use crate::shards::removals::{Removal, Subject};
 
 /// The removals that are repeated at once.
 const CONCURRENCY: usize = 32;
 const RETRY: Duration = Duration::from_millis(500);
+/// The attempts after which a damaged shard or an internal error counts as a failure.
+const FAULTY_ATTEMPTS: u64 = 5;
+/// A removal that waits for a leader is logged once in so many attempts.
+const ATTEMPTS_PER_LOG: u64 = 20;
 /// The members that one step of a group's deletion removes.
 const STEP_MEMBERS: u32 = 1_000;
 /// The most shards that an operation on a message tries.
 const OPERATION_ATTEMPTS: usize = 3;
 
-/// Repeats the removals that no later record has undone, and returns their number. It waits for leaders.
-pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> usize {
+/// Repeats the removals that no later record has undone. It waits for leaders, and returns a line for each failure.
+pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<String> {
     records.sort_by_key(|it| it.unix_ms);
-    let by_subject = |it: Removal| ((it.app.clone(), it.subject.clone()), it);
-    let mut newest: BTreeMap<_, _> = records.into_iter().map(by_subject).collect();
+    let mut newest = BTreeMap::<(String, Subject), Removal>::new();
+    for mut record in records {
+        let key = (record.app.clone(), record.subject.clone());
+        if let Some(earlier) = newest.remove(&key) {
+            record.endpoints.extend(earlier.endpoints);
+        }
+        newest.insert(key, record);
+    }
     newest.retain(|_, it| !it.is_undone);
     let count = newest.len();
-    let repeated = |removal| async move { until_repeated(caller, &removal).await };
-    stream::iter(Vec::from_iter(newest.into_values()))
-        .for_each_concurrent(CONCURRENCY, repeated)
-        .await;
-    count
+    // The changes of one group are made in order: a successor must not be removed meanwhile, and members precede bans.
+    let (mut groups, mut lists) = (BTreeMap::<u64, Vec<Removal>>::new(), Vec::new());
+    for removal in newest.into_values().rev() {
+        match removal.subject {
+            Subject::Group(group)
+            | Subject::Member { group, .. }
+            | Subject::Sanction {
+                group: Some(group), ..
+            } => groups.entry(group).or_default().push(removal),
+            _ => lists.push(vec![removal]),
+        }
+    }
+    lists.extend(groups.into_values());
+    let repeated = |list: Vec<Removal>| async move {
+        let mut failures = Vec::new();
+        for removal in list {
+            failures.extend(until_repeated(caller, &removal).await);
+        }
+        failures
+    };
+    let all = stream::iter(lists).map(repeated);
+    let failures: Vec<String> = all.buffer_unordered(CONCURRENCY).concat().await;
+    tracing::info!(
+        count = count - failures.len(),
+        "the restore has repeated the later revocations, bans and deletions"
+    );
+    failures
 }
 
-async fn until_repeated(caller: &Caller, removal: &Removal) {
-    while let Err(refusal) = Box::pin(repeat_one(caller, removal)).await {
-        match refusal.code {
+/// Returns the description of a failure.
+async fn until_repeated(caller: &Caller, removal: &Removal) -> Option<String> {
+    let subject = match &removal.subject {
+        // The address of a file is a secret.
+        Subject::File { user, id, .. } => format!("File {{ user: {user}, id: {id} }}"),
+        subject => format!("{subject:?}"),
+    };
+    let (app, mut attempts) = (&removal.app, 0);
+    loop {
+        let refusal = Box::pin(repeat_one(caller, removal)).await.err()?;
+        attempts += 1;
+        let may_pass = match refusal.code {
             // The backup does not have the subject, or has its removal already.
-            Code::NotFound | Code::MessageDeleted => return,
-            code if code.retryable() => sleep(RETRY).await,
-            _ => {
-                // The address of a file is a secret.
-                let subject =
-                    Some(&removal.subject).filter(|it| !matches!(it, Subject::File { .. }));
-                tracing::warn!(app = removal.app, ?subject, %refusal, "the restore cannot repeat a removal");
-                return;
-            }
+            Code::NotFound | Code::MessageDeleted => return None,
+            Code::Damaged | Code::Internal => attempts < FAULTY_ATTEMPTS,
+            code => code.retryable(),
+        };
+        if !may_pass {
+            return Some(format!("{subject} in the app \"{app}\": {refusal}"));
         }
+        if attempts % ATTEMPTS_PER_LOG == 2 {
+            tracing::info!(app, subject, %refusal, "the restore waits to repeat a removal");
+        }
+        sleep(RETRY).await;
     }
 }
 
@@ -81,6 +126,9 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
             caller.call(SYSTEM, call).await.map(drop)
         }
         Subject::Webhook(name) => {
+            if newer::has_webhook(caller, removal, &name).await? {
+                return Ok(());
+            }
             let change = WebhookChange {
                 endpoint: Endpoint {
                     app: app.clone(),
@@ -109,15 +157,8 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
             user,
             is_ban,
         } => sanction(caller, removal, group, user, is_ban).await,
-        Subject::Member { group, user } => {
-            let remove = frame::GroupRemove {
-                op_id,
-                group,
-                members: vec![user],
-            };
-            change_group(caller, app, Body::GroupRemove(remove)).await
-        }
-        Subject::Group(group) => delete_group(caller, app, group).await,
+        Subject::Member { group, user } => remove_member(caller, removal, group, user).await,
+        Subject::Group(group) => delete_group(caller, removal, group).await,
         Subject::Message {
             user,
             conversation,
@@ -193,18 +234,134 @@ async fn sanction(
         };
         return change_account(caller, removal, user, AccountChange::Sanction(change)).await;
     };
+    let id = group_id(group)?;
+    let removes = ban && is_member(caller, &removal.app, id, user).await?;
+    if newer::has_group(caller, removal, id).await?
+        || removes && newer::has_member(caller, removal, id, user).await?
+    {
+        return Ok(());
+    }
     let sanction = frame::GroupSanction {
+        ban,
+        duration_seconds,
+        reason,
+        ..group_sanction(group, user)
+    };
+    with_successor(
+        caller,
+        &removal.app,
+        id,
+        user,
+        Body::GroupSanction(sanction),
+    )
+    .await
+}
+
+fn group_sanction(group: u64, user: u64) -> frame::GroupSanction {
+    frame::GroupSanction {
         op_id: new_op_id(),
         group,
         user: Some(frame::Target {
             to: Some(To::User(user)),
         }),
-        ban,
-        lift: false,
-        duration_seconds,
-        reason,
+        ban: true,
+        ..frame::GroupSanction::default()
+    }
+}
+
+fn group_id(id: u64) -> Result<GroupId, Refusal> {
+    ConversationId(id).group().ok_or_else(unexpected)
+}
+
+/// Reads a group as this user, or as the server if that is 0.
+async fn read_group(
+    caller: &Caller,
+    app: &str,
+    group: GroupId,
+    user: u64,
+    read: GroupRead,
+) -> Result<Body, Refusal> {
+    let map = caller.map();
+    let build = |origin| {
+        let request = Request::ReadGroup {
+            origin,
+            user: UserId(user),
+            app: app.to_owned(),
+            group,
+            read: read.clone(),
+        };
+        Ok(ToShard::new(&map, router::of_group(&map, group), request))
     };
-    change_group(caller, &removal.app, Body::GroupSanction(sanction)).await
+    caller.frame(build).await
+}
+
+async fn is_member(caller: &Caller, app: &str, group: GroupId, user: u64) -> Result<bool, Refusal> {
+    match read_group(caller, app, group, user, GroupRead::State).await {
+        Err(refusal) if matches!(refusal.code, Code::NotMember | Code::NotFound) => Ok(false),
+        read => read.map(|_| true),
+    }
+}
+
+async fn remove_member(
+    caller: &Caller,
+    removal: &Removal,
+    group: u64,
+    user: u64,
+) -> Result<(), Refusal> {
+    let (app, id) = (&removal.app, group_id(group)?);
+    if !is_member(caller, app, id, user).await?
+        || newer::has_group(caller, removal, id).await?
+        || newer::has_member(caller, removal, id, user).await?
+    {
+        return Ok(());
+    }
+    if !removal.by_ban {
+        let remove = frame::GroupRemove {
+            op_id: new_op_id(),
+            group,
+            members: vec![user],
+        };
+        return with_successor(caller, app, id, user, Body::GroupRemove(remove)).await;
+    }
+    // Unlike a removal, a short ban lets the user join again. A ban that still holds has a record of its own.
+    let ban = frame::GroupSanction {
+        duration_seconds: 1,
+        ..group_sanction(group, user)
+    };
+    with_successor(caller, app, id, user, Body::GroupSanction(ban)).await?;
+    let lift = frame::GroupSanction {
+        lift: true,
+        ..group_sanction(group, user)
+    };
+    change_group(caller, app, Body::GroupSanction(lift)).await
+}
+
+/// Makes a change that may remove a user. The last owner first gets a successor, as in an erasure.
+async fn with_successor(
+    caller: &Caller,
+    app: &str,
+    group: GroupId,
+    user: u64,
+    change: Body,
+) -> Result<(), Refusal> {
+    let refusal = match change_group(caller, app, change.clone()).await {
+        Err(refusal) if refusal.code == Code::LastOwner => refusal,
+        changed => return changed,
+    };
+    let user = UserId(user);
+    let query = erasure::Query::Successor { group, user };
+    let found = erasures::ask_home(caller, group.key(), query).await?;
+    if found.successor == 0 {
+        return Err(refusal);
+    }
+    let role = frame::GroupRole {
+        op_id: new_op_id(),
+        group: group.0,
+        member: found.successor,
+        role: frame::Role::Owner.into(),
+    };
+    change_group(caller, app, Body::GroupRole(role)).await?;
+    change_group(caller, app, change).await
 }
 
 async fn change_account(
@@ -245,8 +402,8 @@ async fn change_group(caller: &Caller, app: &str, frame: Body) -> Result<(), Ref
     caller.request(build).await.map(drop)
 }
 
-async fn delete_group(caller: &Caller, app: &str, id: u64) -> Result<(), Refusal> {
-    let group = ConversationId(id).group().ok_or_else(unexpected)?;
+async fn delete_group(caller: &Caller, removal: &Removal, id: u64) -> Result<(), Refusal> {
+    let (app, group) = (&removal.app, group_id(id)?);
     let (map, limits) = (caller.map(), Limits::default());
     let actor = Actor::new(
         app,
@@ -255,24 +412,17 @@ async fn delete_group(caller: &Caller, app: &str, id: u64) -> Result<(), Refusal
         &map,
         caller.shards.peers().level(),
     );
-    let read_members = |origin| {
+    loop {
         let read = GroupRead::Members {
             cursor: Bytes::new(),
             limit: STEP_MEMBERS,
         };
-        let request = Request::ReadGroup {
-            origin,
-            user: UserId(0),
-            app: app.to_owned(),
-            group,
-            read,
-        };
-        Ok(ToShard::new(&map, router::of_group(&map, group), request))
-    };
-    loop {
-        let Body::MembersPage(page) = caller.frame(read_members).await? else {
+        let Body::MembersPage(page) = read_group(caller, app, group, 0, read).await? else {
             return Err(unexpected());
         };
+        if newer::has_group(caller, removal, group).await? {
+            return Ok(());
+        }
         let members = page.members.iter().map(|it| it.user).collect();
         let remove = frame::GroupRemove {
             op_id: new_op_id(),

@@ -121,6 +121,10 @@ pub struct BackupReport {
     pub kept_files_ms: Option<u64>,
     /// Whether the cluster was promoted, and still restores media files from `restore.url`.
     pub restores_media: bool,
+    /// Whether this node's file `UNREPEATED_REMOVALS` lists removals that its restore could not repeat.
+    pub lacks_removals: bool,
+    /// Whether this node's file `MISSING_MEDIA` lists media files that its restore could not read.
+    pub lacks_restored_files: bool,
     /// Why the cluster may not write to `backup.url`, for example because it is a copy of the owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only: Option<String>,

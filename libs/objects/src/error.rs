@@ -83,6 +83,8 @@ pub struct StoreError {
     /// The cause.
     pub kind: ErrorKind,
     message: String,
+    /// Whether the status says that the request is denied or unsupported, so that a repetition cannot succeed.
+    pub(crate) is_unsupported: bool,
 }
 
 impl StoreError {
@@ -90,6 +92,7 @@ impl StoreError {
         let (kind, cause) = of_status(status, response);
         Self {
             kind,
+            is_unsupported: matches!(status, 400 | 401 | 403..=405 | 501),
             message: format!("{location}: {cause}"),
         }
     }
@@ -106,6 +109,7 @@ impl StoreError {
             });
         Self {
             kind,
+            is_unsupported: false,
             message: format!("{location}: {cause}"),
         }
     }

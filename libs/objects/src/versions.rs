@@ -95,6 +95,11 @@ impl AzurePage {
     }
 }
 
+fn is_unsupported(error: &Failure) -> bool {
+    let refusal = error.downcast_ref::<StoreError>();
+    refusal.is_some_and(|it| it.is_unsupported)
+}
+
 impl Objects {
     /// The old versions of the objects whose path begins with `prefix`. A folder has none.
     ///
@@ -108,13 +113,15 @@ impl Objects {
             None => return Ok(Vec::new()),
             Some(Cloud::S3(_)) => match self.s3_versions(prefix).await {
                 // The listing needs a permission of its own, and some services lack it.
-                Err(_) if self.lacks_versions().await? => Ok(Vec::new()),
+                Err(error) if is_unsupported(&error) && self.lacks_versions().await? => {
+                    Ok(Vec::new())
+                }
                 listed => listed,
             },
             Some(Cloud::Azure { .. }) => {
                 match self.azure_versions(prefix, "deleted,versions").await {
                     // An account with a hierarchical namespace has no versions.
-                    Err(_) if self.lacks_versions().await? => {
+                    Err(error) if is_unsupported(&error) && self.lacks_versions().await? => {
                         self.azure_versions(prefix, "deleted").await
                     }
                     listed => listed,

@@ -1,11 +1,14 @@
 //! The routes that erase a user and return the receipts.
 
+use std::collections::BTreeSet;
+
 use axum::{Extension, Json, body::Bytes};
 use chat_proto::{
     error::{Code, Refusal},
     limits::PAGE,
 };
 use chatd_core::rpc::service::erasure::{Found, Query};
+use chatd_core::schema::command::backup::Provenance;
 use chatd_core::schema::command::erasure::Erasure;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -186,6 +189,9 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
         }
     };
     let mut receipts: Vec<_> = own.map(receipt).collect();
+    if let Some(provenance) = &backups.provenance {
+        check_kept_files(context, provenance, &mut receipts).await;
+    }
     if receipts.iter().any(|it| it.stage == Stage::Complete) {
         let restorable = context.api.soft_delete.survey(&backups).await;
         if let Err(error) = &restorable {
@@ -206,6 +212,33 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
         futures_util::future::join_all(checks).await;
     }
     Ok(receipts)
+}
+
+/// Keeps receipts below `complete` while a restored cluster's storage has files of their users that no row names.
+async fn check_kept_files(context: &Context, restore: &Provenance, receipts: &mut [Receipt]) {
+    let may_have_kept = |it: &Receipt| {
+        it.removed_ms.is_some()
+            && (restore.has_erased_files || it.requested_ms <= restore.kept_files_ms)
+    };
+    let doubtful = receipts.iter().filter(|it| may_have_kept(it));
+    let users: BTreeSet<_> = doubtful.map(|it| it.user.0).collect();
+    let (Ok(media), false) = (context.api.eraser.media(), users.is_empty()) else {
+        return;
+    };
+    let owners = media.with_orphans(users).await;
+    for receipt in receipts.iter_mut().filter(|it| may_have_kept(it)) {
+        let cause = match &owners {
+            Ok(owners) if !owners.contains(&receipt.user.0) => continue,
+            Ok(_) => {
+                "the removal of the user's files that another cluster may need: `chatctl doctor` says how"
+            }
+            Err(_) => "a listing of the media storage: the node's log says why it fails",
+        };
+        if receipt.stage == Stage::Complete {
+            receipt.stage = Stage::Purged;
+        }
+        receipt.waiting_for.push(cause.into());
+    }
 }
 
 /// Keeps a receipt at `purged` while the media bucket may hold a version of one of the user's files.

@@ -269,9 +269,13 @@ pub(super) async fn put_webhook(
 pub(super) async fn delete_webhook(
     Access(context): Access<WEBHOOKS_WRITE>,
 ) -> Result<StatusCode, Error> {
+    let name = context.name("webhook")?.to_owned();
+    // By the id, a restore tells this endpoint from a later one with its name.
+    let all = endpoints(&context).await?;
     let endpoint = Endpoint {
+        id: all.iter().find(|it| it.name == name).map_or(0, |it| it.id),
         app: context.app.clone(),
-        name: context.name("webhook")?.to_owned(),
+        name,
         ..Endpoint::default()
     };
     commit(

@@ -11,7 +11,10 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow};
 use chat_proto::error::{Code, Refusal};
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::backup::{BackupJob, Backups};
+use chatd_core::schema::settings::RETENTION_PAUSED;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join3, stream};
 use object_store::path::Path;
 
@@ -22,7 +25,7 @@ use crate::object_storage::backup_format::layout::{self, Layout};
 use crate::object_storage::backup_format::manifest::{self, Manifest};
 use crate::object_storage::backup_jobs;
 use crate::object_storage::repository::{Found, REQUESTS, Repository, Unusable, is_unreachable};
-use crate::shards::caller::Caller;
+use crate::shards::caller::{Caller, unexpected};
 
 /// The objects that are deleted before the job is confirmed again.
 const BATCH: usize = 64;
@@ -119,6 +122,22 @@ impl<'a> Cleanup<'a> {
         Ok(self.expired_among(policy, readable))
     }
 
+    /// When the settings last changed, if retention is paused after a forced recovery or a start from disk snapshots.
+    /// An earlier backup may have the writes that the cluster has lost.
+    async fn paused_ms(&self) -> Result<Option<u64>> {
+        let provenance = self.jobs.provenance.as_ref();
+        if provenance.is_none_or(|it| it.source != self.jobs.cluster) {
+            return Ok(None);
+        }
+        let read = self.caller.call(SYSTEM, Call::Read(Query::Settings));
+        let Reply::Settings(settings) = read.await? else {
+            return Err(unexpected().into());
+        };
+        let is_paused =
+            (settings.retention_age_ms | settings.retention_bytes) & RETENTION_PAUSED != 0;
+        Ok(is_paused.then_some(settings.revision))
+    }
+
     /// Deletes the manifests of this cluster's backups that have expired. Those that cannot be read stay.
     pub(super) async fn expire(
         &mut self,
@@ -128,7 +147,13 @@ impl<'a> Cleanup<'a> {
     ) -> Result<()> {
         let cluster = self.jobs.cluster;
         let repository = self.repository;
-        for id in self.expired(policy, is_full_check).await? {
+        let mut expired = self.expired(policy, is_full_check).await?;
+        if !expired.is_empty()
+            && let Some(paused_ms) = self.paused_ms().await?
+        {
+            expired.retain(|id| manifest::time_of_id(id).is_some_and(|it| it > paused_ms));
+        }
+        for id in expired {
             let found = repository.read(cluster, id.clone()).await?;
             let Some(manifest) = found.and_then(|it| it.manifest.ok()) else {
                 continue;
@@ -215,13 +240,12 @@ impl<'a> Cleanup<'a> {
             }
         }
         if let Some(oldest_ms) = oldest_ms {
-            for cluster in self.lineage() {
-                // The lists name users, so the data counts as present until they are gone.
-                if let Err(error) = self.repository.prune_removals(cluster, oldest_ms).await {
-                    let error = format!("{error:#}");
-                    tracing::warn!(error, "old lists of removals cannot be deleted");
-                    return Ok(None);
-                }
+            // The lists name users, so the data counts as present until they are gone.
+            let lineage = self.lineage();
+            if let Err(error) = self.repository.prune_removals(&lineage, oldest_ms).await {
+                let error = format!("{error:#}");
+                tracing::warn!(error, "old lists of removals cannot be deleted");
+                return Ok(None);
             }
             self.repository.mark_deletion(self.jobs, oldest_ms).await?;
         }

@@ -34,7 +34,7 @@ use crate::settings::Loss;
 /// The shards that are downloaded at once. Each holds one piece in memory.
 const SHARDS_AT_ONCE: usize = 6;
 /// The file in the data directory that lists the media files that could not be restored.
-const MISSING_MEDIA: &str = "MISSING_MEDIA";
+pub(crate) const MISSING_MEDIA: &str = "MISSING_MEDIA";
 
 /// A backup that is about to be restored.
 pub(crate) struct Download {

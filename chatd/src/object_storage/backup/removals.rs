@@ -17,6 +17,8 @@ use crate::object_storage::repository::{REQUESTS, Repository};
 use crate::settings::Loss;
 use crate::shards::removals::Removal;
 
+/// The file in the data directory that lists the removals which a restore could not repeat.
+pub(crate) const UNREPEATED: &str = "UNREPEATED_REMOVALS";
 /// The difference between the nodes' clocks that is tolerated. A removal this long before a backup is repeated too.
 const SKEW_MS: u64 = 5_000;
 const DAY_MS: u64 = 86_400_000;
@@ -165,8 +167,56 @@ impl Repository {
         Ok(all)
     }
 
-    /// Deletes the objects that no backup needs. `oldest_backup_ms` is 0 without a backup.
-    pub(super) async fn prune_removals(&self, cluster: u64, oldest_backup_ms: u64) -> Result<()> {
+    /// Whether the lists reach back to a disk with this state. They begin with the oldest backup.
+    pub(crate) async fn has_removals_since(&self, disk: &Backups) -> Result<bool> {
+        let last = disk.last_success.as_ref();
+        let last_ms = last.and_then(|it| time_of_id(&it.backup)).unwrap_or(0);
+        let lineage = [&disk.ancestors[..], &[disk.cluster]].concat();
+        let oldest_ms = self.oldest_id_ms(&lineage).await?;
+        Ok(oldest_ms.is_some_and(|it| it <= last_ms.max(disk.oldest_backup_ms)))
+    }
+
+    async fn oldest_id_ms(&self, clusters: &[u64]) -> Result<Option<u64>> {
+        let ids = self.ids(clusters).await?;
+        Ok(ids.iter().filter_map(|it| time_of_id(&it.1)).min())
+    }
+
+    /// Deletes the objects that no backup needs, of a lineage and of the clusters that were restored from it. Those may
+    /// have stopped without ever running a job.
+    pub(super) async fn prune_removals(
+        &self,
+        lineage: &[u64],
+        oldest_backup_ms: u64,
+    ) -> Result<()> {
+        for cluster in lineage {
+            self.prune_folder(*cluster, oldest_backup_ms).await?;
+        }
+        let mut others = self.clusters().await?;
+        others.retain(|it| !lineage.contains(it));
+        for cluster in others {
+            let mut relatives = self.ancestors_in_removals(cluster).await?;
+            if relatives.iter().any(|it| lineage.contains(it)) {
+                relatives.push(cluster);
+                let oldest_ms = self.oldest_id_ms(&relatives).await?;
+                self.prune_folder(cluster, oldest_ms.unwrap_or(0)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The ancestors that a cluster's first readable object names.
+    async fn ancestors_in_removals(&self, cluster: u64) -> Result<Vec<u64>> {
+        for (_, path) in self.removal_objects(cluster, 0, u64::MAX).await? {
+            let bytes = self.get(&path).await?.unwrap_or_default();
+            if let Ok(object) = serde_json::from_slice::<Object>(&bytes) {
+                return Ok(object.ancestors);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Deletes a cluster's objects that precede a backup. `oldest_backup_ms` is 0 without a backup.
+    async fn prune_folder(&self, cluster: u64, oldest_backup_ms: u64) -> Result<()> {
         let to_ms = oldest_backup_ms.checked_sub(SKEW_MS).unwrap_or(u64::MAX);
         let objects = stream::iter(self.removal_objects(cluster, 0, to_ms).await?);
         let deletes = objects.map(|(_, path)| async move { self.delete(&path).await });

@@ -2,7 +2,7 @@
 //! the backup, those of a lost shard, and those that a copy had to leave to its source.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -51,6 +51,23 @@ impl Media {
             backup_jobs::update(caller, BackupStep::FilesKept(())).await?;
         }
         Ok(())
+    }
+
+    /// Those of these users who have a file in the storage that no row names.
+    pub(crate) async fn with_orphans(
+        &self,
+        users: BTreeSet<u64>,
+    ) -> Result<BTreeSet<u64>, Refusal> {
+        let mut owners = BTreeSet::new();
+        if self.is_on() {
+            let found = self.store()?.files_of(users).await;
+            for (address, _) in found.map_err(|error| self.failed(error))? {
+                if !owners.contains(&address.user) && !self.is_listed(address).await? {
+                    owners.insert(address.user);
+                }
+            }
+        }
+        Ok(owners)
     }
 
     async fn is_listed(&self, address: Address) -> Result<bool, Refusal> {

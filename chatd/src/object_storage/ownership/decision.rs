@@ -91,6 +91,20 @@ impl Ownership {
         Ok(role)
     }
 
+    /// Whether the location that must hold the lease of a snapshot's source shows nothing of it, like an empty mount point.
+    pub(crate) async fn hides_source(&self, restored: &Holder) -> Result<bool> {
+        let Some(location) = self.location_of_source(restored, restored.cluster) else {
+            return Ok(false);
+        };
+        match location.leases(restored).await {
+            Err(error) if is_denied(&error) => Ok(false),
+            read => {
+                let leases = read.context(UNREADABLE)?;
+                Ok(!location.shows_source(restored, &leases).await?)
+            }
+        }
+    }
+
     /// A successor adds the missing files even to its source's storage, because that may be what was lost.
     pub(crate) async fn may_restore_media(
         &self,

@@ -60,9 +60,17 @@ fn good_settings_pass_silently_while_their_ports_are_taken() -> Result<()> {
     assert_eq!(check(folder.path(), &[])?, (Some(0), String::new()));
     let dev = check(folder.path(), &["dev=true", "tls.certificate=", "tls.key="])?;
     assert_eq!(dev, (Some(0), String::new()));
-    let backup = format!("backup.url={}", folder.path().join("data").display());
+    let backups = folder.path().join("backups");
+    let backup = format!("backup.url={}", backups.display());
     let unread = check(folder.path(), &[&backup, "restore.url=s3://chat"])?;
     assert_eq!(unread, (Some(0), String::new()));
+    ensure!(!backups.exists());
+    let inside = folder.path().canonicalize()?.join("data/backups");
+    let inside = check(
+        folder.path(),
+        &[&format!("backup.url={}", inside.display())],
+    )?;
+    ensure_contains!(inside.1, "`backup.url` is inside the data directory");
     Ok(())
 }
 

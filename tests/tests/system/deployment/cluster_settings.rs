@@ -1,7 +1,11 @@
 //! Tests the `cluster.*` settings of a node that starts again.
 
 use anyhow::{Result, ensure};
-use chat_tests::{node::Node, wait::TIMEOUT};
+use chat_tests::{
+    node::{Node, binary},
+    programs::{exits, output},
+    wait::TIMEOUT,
+};
 
 use super::with_settings;
 
@@ -24,6 +28,18 @@ fn a_changed_limit_is_applied_and_an_unchanged_one_undoes_no_command() -> Result
     ensure!(restart(&mut node, &changed)?["devices"] == 9);
     node.wait_for_log("chatctl cluster settings devices=7")?;
 
+    let mut check = std::process::Command::new(binary("chatd")?);
+    check.args([
+        "--check-config",
+        "--dev",
+        "--set=cluster.shards=8",
+        "--data",
+    ]);
+    exits(
+        output(check.arg(node.data()))?,
+        2,
+        &["chatctl cluster split"],
+    )?;
     ensure!(restart(&mut node, &["cluster.shards=8"]).is_err());
     ensure_contains!(node.log(), "chatctl cluster split");
     Ok(())

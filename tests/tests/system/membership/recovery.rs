@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use chat_admin::Health;
+use chat_admin::{ClusterRole, Health};
 use chat_client::{Client, Config, Start, Token};
 use chat_tests::{
     members::{Members, admin, eventually, settled},
@@ -141,6 +141,22 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     survivor.kill();
     are_led(&new[0], 2).await?;
     holds_only_what_the_survivor_had(&new).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_snapshot_stays_a_copy_after_a_forced_recovery() -> Result<()> {
+    let members = Members::new(1, 3)?;
+    let mut nodes = members.bootstrap(3).await?;
+    nodes.iter_mut().for_each(Node::kill);
+    let node = &mut nodes[0];
+    let mut inspect = node.chatctl()?;
+    inspect.args(["inspect", "--restored"]).arg(node.data());
+    exits(output(&mut inspect)?, 0, &["recorded"])?;
+    let recover = r#"chatd --config "$SETTINGS" --force-new-cluster --yes"#;
+    exits(offline(node, recover)?, 0, &["Done"])?;
+    node.restart()?;
+    ensure!(admin(node).backup_report().await?.role == ClusterRole::Copy);
+    Ok(())
 }
 
 async fn holds_only_what_the_survivor_had(new: &[Node]) -> Result<()> {

@@ -21,6 +21,7 @@ use crate::http::admin::error::ApiError;
 use crate::http::admin::state::Admin;
 use crate::object_storage::backup::plan;
 use crate::object_storage::backup::selection::NoSuchBackup;
+use crate::object_storage::backup::{download::MISSING_MEDIA, removals::UNREPEATED};
 use crate::object_storage::backup_format::encryption::BackupKeyError;
 use crate::object_storage::backup_format::manifest::{self, Summary};
 use crate::object_storage::backup_jobs;
@@ -118,6 +119,10 @@ pub(super) async fn backup_status(
             .then(|| "erasures".to_owned()),
     );
     report.restores_media = report.role == ClusterRole::Owner && standing.provenance.lacks_media;
+    let data = &admin.parts.gauges.data;
+    let has_lines = |name: &str| data.join(name).metadata().is_ok_and(|it| it.len() > 0);
+    report.lacks_removals = has_lines(UNREPEATED);
+    report.lacks_restored_files = has_lines(MISSING_MEDIA);
     report.skipped_erasures = standing.provenance.skipped_erasures;
     report.kept_files_ms = Some(standing.provenance.kept_files_ms).filter(|it| *it > 0);
     let is_read_only = ownership.is_read_only(ownership.backups.as_ref(), &caller);
@@ -283,7 +288,7 @@ pub(super) async fn delete_backup(
 /// Records that the backups in earlier destinations are deleted, so that erasures can become `complete`.
 #[utoipa::path(delete, path = "/v1/earlier-backups", responses(
     (status = OK, description = "The jobs.", body = BackupStatus),
-    (status = CONFLICT, description = "The cluster is not finalized.", body = String),
+    (status = CONFLICT, description = "The cluster is not finalized, is a copy or has no verified backup, or `restore.url` still holds backups.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
 ))]
 pub(super) async fn forget_earlier_backups(
@@ -298,6 +303,21 @@ pub(super) async fn forget_earlier_backups(
     if standing.map_err(refused)?.provenance.role().acts_as_copy() {
         return Err(conflict(
             "this cluster is a copy, so the earlier backups belong to its source: promote it first"
+                .into(),
+        ));
+    }
+    let jobs = backup_jobs::read(&caller).await.map_err(refused)?;
+    let ownership = &admin.parts.ownership;
+    if ownership.has_earlier_backups(&jobs.ancestors).await {
+        return Err(conflict(
+            "`restore.url` still holds backups of this cluster's source: delete them once this cluster has a verified backup"
+                .into(),
+        ));
+    }
+    let is_verified = (jobs.verified).is_some_and(|it| it.ended_ms != 0 && it.error.is_none());
+    if admin.backups.get().is_some() && !is_verified {
+        return Err(conflict(
+            "this cluster has no verified backup: run `chatctl backup create` and `chatctl backup verify` before you delete the earlier backups"
                 .into(),
         ));
     }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use chat_objects::{Objects, StoreOptions};
 
 #[derive(Default)]
 pub(super) struct State {
@@ -20,6 +21,8 @@ pub(super) struct State {
     pub(super) is_locked: bool,
     /// A folder for which every request is refused.
     pub(super) denied: Option<&'static str>,
+    /// The status with which a listing of versions fails.
+    pub(super) versions_status: Option<u16>,
 }
 
 #[derive(Clone, Default)]
@@ -87,6 +90,9 @@ impl State {
         if self.denied.is_some_and(|it| target.contains(it)) {
             return (403, b"<Error><Code>AccessDenied</Code></Error>".into());
         }
+        if let Some(status) = self.versions_status.filter(|_| target.contains("versions")) {
+            return (status, Vec::new());
+        }
         if let Some((_, query)) = target.split_once('?') {
             return (200, self.list(&query.replace("%2F", "/")).into());
         }
@@ -121,4 +127,23 @@ impl State {
         let rows = String::from_iter(BTreeSet::from_iter(rows));
         format!("<ListBucketResult>{rows}</ListBucketResult>")
     }
+}
+
+#[tokio::test]
+async fn only_a_denied_or_unsupported_listing_can_mean_that_a_bucket_has_no_versions() -> Result<()>
+{
+    let bucket = Bucket::default();
+    let settings = bucket.serve(Path::new("unused"))?;
+    let options = StoreOptions {
+        endpoint: settings[1].split_once('=').map(|it| it.1.to_owned()),
+        access_key_id: Some("key".into()),
+        secret_access_key: Some("secret".into()),
+        ..StoreOptions::default()
+    };
+    let objects = Objects::open(&"s3://bucket".parse()?, &options)?;
+    for (status, has_none) in [(403, true), (501, true), (503, false), (429, false)] {
+        bucket.state().versions_status = Some(status);
+        assert_eq!(objects.old_versions("").await.is_ok(), has_none, "{status}");
+    }
+    Ok(())
 }

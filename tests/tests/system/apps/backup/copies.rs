@@ -265,6 +265,12 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
     copy.wait_for_log("the media files are restored")?;
     ensure!(source.files() == 2);
     advises(&copy, &["an erasure kept media files"])?;
+    let waits = || {
+        api.all("/erasures")[0]
+            .to_string()
+            .contains("another cluster may need")
+    };
+    ensure!(waits());
 
     // An unrelated cluster shares the storage, and has a user of the same name.
     let other = Node::start_with(source.options.clone().set(&[UNRELATED]))?;
@@ -277,7 +283,11 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
     erase(&api, "bob");
     until_removed(&api);
     ensure!(source.files() == 2);
-    copy.wait_for_log("an erasure keeps an unknown file")
+    copy.wait_for_log("an erasure keeps an unknown file")?;
+    let kept = files_below(&source.members.folder().join("media/files"))?;
+    kept.iter().try_for_each(fs::remove_file)?;
+    ensure!(!waits());
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -339,6 +349,16 @@ async fn a_restore_beside_a_stopped_source_changes_nothing_until_it_is_promoted(
 
         manual.run(&copy, &manual.commands("Promote a copy"))?;
         manual.run(&copy, "chatctl backup create")?;
+        manual.fails(
+            &copy,
+            "chatctl backup forget-earlier",
+            1,
+            "no verified backup",
+        )?;
+        manual.run(
+            &copy,
+            "chatctl backup verify; chatctl backup forget-earlier",
+        )?;
         until("the erased user's file is removed", || source.files() == 1);
     }
     Ok(())
@@ -518,4 +538,18 @@ async fn the_erasures_of_an_abandoned_replacement_do_not_reach_a_later_restore()
     let (new, api) = with_api(source.restoring("Restore").set(&[&backup]))?;
     ensure!(api.all("/erasures").is_empty());
     advises(&new, &["has left out 1 erasures"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_backups_are_not_forgotten_while_the_restored_location_holds_them() -> Result<()> {
+    let mut source = Source::start(SHORT_LEASE)?;
+    source.node.kill();
+    let own = source.members.folder().join("own-backups");
+    let own = format!("backup.url={}", own.display());
+    let new = Node::start_with(source.replacing().set(&[&own]))?;
+    let (manual, forget) = (&source.manual, "chatctl backup forget-earlier");
+    manual.run(&new, "chatctl backup create; chatctl backup verify")?;
+    manual.fails(&new, forget, 1, "still holds backups")?;
+    fs::remove_dir_all(manual.folder())?;
+    manual.run(&new, forget).map(drop)
 }

@@ -178,6 +178,8 @@ async fn lost_files_are_reported_and_a_restore_lists_what_it_cannot_recover() ->
             BTreeSet::from_iter(listed.lines()) == stored[..3].iter().map(|it| name(it)).collect()
         );
         ensure!(files(&restored)? == [b"note"]);
+        ensure!(!restored.log().contains("the restore is complete"));
+        advises(&restored, &["MISSING_MEDIA"])?;
     }
 
     stored[..2]

@@ -3,11 +3,16 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use chat_tests::{members::Members, wait::until};
+use chat_admin::ClusterRole;
+use chat_tests::{
+    members::{Members, admin},
+    wait::until,
+};
 use serde_json::json;
 
 use super::{
-    UNRELATED, erase, files_below, manual::Manual, media::upload, refuses_to_start, with_api,
+    REPLACEMENT, UNRELATED, erase, files_below, manual::Manual, media::upload, refuses_to_start,
+    with_api,
 };
 use crate::apps::json_client::User;
 
@@ -62,4 +67,20 @@ async fn a_standalone_node_does_not_start_empty_beside_its_backups_or_files() ->
     let options = members.standalone().set(&[&media]);
     refuses_to_start(options.clone(), "`media.url` shows an earlier store")?;
     with_api(options.set(&[UNRELATED])).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_does_not_replace_a_source_whose_share_it_cannot_see() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let [share, away] = ["share", "away"].map(|it| members.folder().join(it));
+    let media = format!("media.url={}", share.display());
+    let (mut node, api) = with_api(members.standalone().set(&[&media, REPLACEMENT]))?;
+    node.kill();
+    fs::rename(&share, &away)?;
+    fs::create_dir(&share)?;
+    let data = node.data().to_string_lossy().into_owned();
+    api.chatctl(&node, &["inspect", &data, "--restored"]);
+    node.restart()?;
+    ensure!(admin(&node).backup_report().await?.role == ClusterRole::Successor);
+    node.wait_for_log("holds nothing of the source")
 }

@@ -1,14 +1,23 @@
 //! Tests that a restore repeats the revocations, bans and deletions that followed its backup.
 
-use std::fs;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Result, ensure};
-use chat_tests::{members::Members, scratch, wait::until};
+use chat_tests::{
+    members::{Members, advises},
+    node::Node,
+    programs::copy_directory,
+    scratch,
+    wait::until,
+};
 use serde_json::{Value, json};
 
 use super::{
-    KEY, SHORT_LEASE, files_below, integrity::corrupt, manual::Manual, media::upload,
-    refuses_to_start, with_api,
+    KEY, REPLACEMENT, SHORT_LEASE, erase, files_below, integrity::corrupt, manual::Manual,
+    media::upload, refuses_to_start, with_api,
 };
 use crate::apps::backend::{Api, admin, message, one_node, text};
 use crate::apps::json_client::User;
@@ -21,6 +30,194 @@ fn names(api: &Api, path: &str, field: &str) -> Vec<String> {
         .collect();
     names.sort();
     names
+}
+
+fn lists(destination: &Path) -> Vec<PathBuf> {
+    let mut all = files_below(destination).unwrap_or_default();
+    all.retain(|it| {
+        it.to_str()
+            .is_some_and(|it| it.contains("/removals/") && !it.contains('#'))
+    });
+    all
+}
+
+fn is_stored(destination: &Path, words: &str) -> bool {
+    let has_words = |it: &PathBuf| fs::read_to_string(it).is_ok_and(|it| it.contains(words));
+    lists(destination).iter().any(has_words)
+}
+
+/// Creates a group of ann, and returns its path.
+fn create(api: &Api, id: &str, permissions: &Value) -> String {
+    let group = json!({
+        "name": id, "external_id": id, "owner": "ann", "members": ["bob", "cat", "dan"], "permissions": permissions,
+    });
+    format!("/groups/{}", text(&api.post("/groups", group)["id"]))
+}
+
+/// Starts a stopped node as a disk snapshot.
+fn start_as_snapshot(node: &mut Node, api: &Api) -> Result<()> {
+    let data = node.data().to_string_lossy().into_owned();
+    api.chatctl(node, &["inspect", &data, "--restored"]);
+    node.restart()
+}
+
+#[test]
+fn a_repeated_removal_spares_what_is_newer_although_its_creation_is_not_recorded() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let (mut node, api) = with_api(manual.backing_up(&members))?;
+    let [deleted, kept] = ["deleted", "kept"].map(|it| create(&api, it, &json!({})));
+    let webhook = json!({"url": "http://127.0.0.1:1/", "events": ["message.created"]});
+    api.put("/webhooks/hook", webhook.clone());
+    manual.run(&node, "chatctl backup create")?;
+    api.put(&format!("{deleted}/members/cat/sanctions/ban"), json!({}));
+    for path in [
+        format!("{deleted}/members/bob"),
+        deleted.clone(),
+        format!("{kept}/members/bob"),
+        "/webhooks/hook".to_owned(),
+    ] {
+        api.ok("DELETE", &path, Value::Null);
+    }
+    node.terminate()?;
+    let removals = lists(manual.folder());
+    ensure!(!removals.is_empty());
+
+    node.restart()?;
+    create(&api, "deleted", &json!({}));
+    api.post(&format!("{kept}/members"), json!({"members": ["bob"]}));
+    api.put("/webhooks/hook", webhook);
+    node.terminate()?;
+    let mut creations = lists(manual.folder());
+    creations.retain(|it| !removals.contains(it));
+    creations.iter().try_for_each(fs::remove_file)?;
+
+    start_as_snapshot(&mut node, &api)?;
+    for group in [deleted, kept] {
+        assert_eq!(api.all(&format!("{group}/members")).len(), 4);
+    }
+    assert_eq!(api.all("/webhooks").len(), 1);
+    ensure!(!node.data().join("UNREPEATED_REMOVALS").exists());
+    Ok(())
+}
+
+#[test]
+fn a_restore_removes_a_former_owner_lets_an_ended_ban_end_and_reports_a_failure() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let (mut old, api) = with_api(manual.backing_up(&members))?;
+    let open = create(&api, "open", &json!({"open": true}));
+    let managed = create(&api, "managed", &json!({"manage": "backend"}));
+    manual.run(&old, "chatctl backup create")?;
+    for group in [&open, &managed] {
+        api.put(&format!("{group}/members/bob"), json!({"role": "owner"}));
+        api.put(&format!("{group}/members/ann/sanctions/ban"), json!({}));
+    }
+    let ban = |user| format!("{open}/members/{user}/sanctions/ban");
+    api.put(&ban("cat"), json!({}));
+    api.ok("DELETE", &ban("cat"), Value::Null);
+    api.put(&ban("dan"), json!({"duration_seconds": 1}));
+    let sanctions = format!("{open}/sanctions");
+    until("the short ban ends", || api.all(&sanctions).len() == 1);
+    old.terminate()?;
+
+    let (new, api) = with_api(manual.restoring(&members))?;
+    assert_eq!(
+        names(&api, &format!("{open}/members"), "name"),
+        [r#""bob""#]
+    );
+    assert_eq!(api.all(&sanctions).len(), 1);
+    for user in ["cat", "dan"] {
+        User::connect(&new, user, 1).must("groupJoin", json!({"opId": "", "externalId": "open"}));
+    }
+    // Only the backend may choose the next owner of the other group.
+    let failures = fs::read_to_string(new.data().join("UNREPEATED_REMOVALS"))?;
+    ensure!(
+        failures.lines().all(|it| it.contains("needs an owner")),
+        "{failures}"
+    );
+    ensure!(!new.log().contains("the restore is complete"));
+    advises(&new, &["UNREPEATED_REMOVALS"])
+}
+
+#[test]
+fn a_copy_stores_its_removals_after_a_restart_and_they_end_with_the_backups() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let options = manual.backing_up(&members).set(&[SHORT_LEASE]);
+    let (mut source, api) = with_api(options.clone())?;
+    api.put("/users/bob", json!({}));
+    erase(&api, "forgotten");
+    until("the name is free", || {
+        api.all("/erasures")[0]["stage"] == "removed"
+    });
+    manual.run(&source, "chatctl backup create")?;
+    for user in ["forgotten", "newcomer"] {
+        api.ok("DELETE", &format!("/users/{user}/tokens"), Value::Null);
+    }
+    source.terminate()?;
+    ensure!(is_stored(manual.folder(), "newcomer") && !is_stored(manual.folder(), "forgotten"));
+
+    let restore = format!("restore.url={}", manual.folder().display());
+    let (mut copy, api) = with_api(options.set(&[&restore]))?;
+    api.ok("DELETE", "/users/bob/devices/7", Value::Null);
+    until("the removal waits", || {
+        copy.metric("chatd_backup_removals_waiting")
+            .is_ok_and(|it| it > 0.0)
+    });
+    copy.kill();
+    copy.restart()?;
+    manual.run(&copy, "chatctl cluster promote --yes")?;
+    until("the removal is stored", || {
+        is_stored(manual.folder(), r#""device":7"#)
+    });
+    drop(copy);
+
+    // The restored cluster has made no backup, so its source deletes its lists once its lease is gone.
+    fs::remove_dir_all(manual.folder().join("owners"))?;
+    source.restart()?;
+    let backup = admin(&source, "GET", "/v1/backups", &Value::Null).1;
+    let delete = format!(
+        "chatctl backup delete {}",
+        text(&backup["backups"][0]["id"])
+    );
+    manual.run(&source, &delete)?;
+    let left = lists(manual.folder());
+    ensure!(left.is_empty(), "{left:?}: {}", source.log());
+    Ok(())
+}
+
+#[test]
+fn a_snapshot_reports_that_it_precedes_the_lists_and_keeps_the_later_backup() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let (mut node, api) = with_api(manual.backing_up(&members).set(&[SHORT_LEASE, REPLACEMENT]))?;
+    let snapshot = members.folder().join("snapshot");
+    node.kill();
+    copy_directory(node.data(), &snapshot)?;
+    node.restart()?;
+    manual.run(&node, "chatctl backup create")?;
+    node.kill();
+    fs::remove_dir_all(node.data())?;
+    copy_directory(&snapshot, node.data())?;
+    start_as_snapshot(&mut node, &api)?;
+    advises(&node, &["UNREPEATED_REMOVALS"])?;
+
+    node.wait_for_log("retention is paused")?;
+    let backups_after = |command: &str| {
+        manual.run(
+            &node,
+            &format!("{command} chatctl backup create --keep-last 1"),
+        )?;
+        let list = admin(&node, "GET", "/v1/backups", &Value::Null).1;
+        anyhow::Ok(list["backups"].as_array().map(Vec::len))
+    };
+    assert_eq!(backups_after("")?, Some(2));
+    assert_eq!(
+        backups_after("chatctl cluster retention --resume --yes;")?,
+        Some(1)
+    );
+    Ok(())
 }
 
 #[test]
@@ -91,6 +288,7 @@ fn a_restore_repeats_the_removals_that_were_not_undone_unless_it_is_told_not_to(
     );
     assert!(api.all("/users/dan/sanctions").is_empty());
     assert!(api.all("/users/bob/devices").is_empty());
+    assert!(!new.data().join("UNREPEATED_REMOVALS").exists());
     until("the message is deleted", || {
         !api.get(history).to_string().contains("regretted")
     });
@@ -121,14 +319,7 @@ async fn a_deleted_file_stays_deleted_and_the_lists_of_removals_end_with_the_bac
     let (ann, _events) = node.connect("ann").await?;
     ann.media_delete(ann.media_list(0).await?.files[0].id)
         .await?;
-    let lists = || {
-        let mut all = files_below(manual.folder()).unwrap_or_default();
-        all.retain(|it| {
-            it.to_str()
-                .is_some_and(|it| it.contains("/removals/") && !it.contains('#'))
-        });
-        all
-    };
+    let lists = || lists(manual.folder());
     until("the removal is stored", || !lists().is_empty());
     let (restored, _) = with_api(manual.restoring(&members))?;
     let (ann, _events) = restored.connect("ann").await?;
