@@ -31,7 +31,7 @@ pub mod visible;
 
 pub(crate) use authorize::{
     Actor, ChangeMessage, Connect, GroupAccess, Home, InGroup, SendTo, UseInbox, authorize,
-    check_erased, check_issued, no_such_message, no_such_user, revoked,
+    check_erased, check_issued, no_such_message, no_such_user, revoked, revoked_token,
 };
 pub(crate) use content::{ChangeGroup, Operate, Post, Speak};
 pub(crate) use permissions::DirectSend;

@@ -99,6 +99,9 @@ pub(crate) struct Removal {
     /// The ids that the deleted webhooks of this name had.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<u64>,
+    /// Whether a device has revoked itself, which spares its tokens.
+    #[serde(default)]
+    pub is_sign_out: bool,
 }
 
 impl Removal {
@@ -114,6 +117,7 @@ impl Removal {
             msg_id: 0,
             by_ban: false,
             endpoints: Vec::new(),
+            is_sign_out: false,
         }
     }
 
@@ -165,7 +169,10 @@ impl Removal {
             },
             AccountChange::RevokeDevice(revoke) => {
                 let device = revoke.device;
-                Self::new(app, Subject::Device { user, device }, false)
+                Self {
+                    is_sign_out: revoke.is_sign_out,
+                    ..Self::new(app, Subject::Device { user, device }, false)
+                }
             }
             AccountChange::Sanction(change) => Self::of_sanction(app, None, user, change),
             _ => return None,

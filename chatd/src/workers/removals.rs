@@ -11,6 +11,7 @@ use chat_proto::{
     ids::{ConversationId, GroupId, UserId},
     limits::Limits,
 };
+use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::replication::router;
 use chatd_core::rpc::request::{GroupRead, Request, ToShard};
@@ -149,6 +150,8 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
             let revoke = RevokeDevice {
                 device,
                 even_unknown: true,
+                is_sign_out: removal.is_sign_out
+                    && caller.check_feature(Feature::DeviceTokens).is_ok(),
             };
             change_account(caller, removal, user, AccountChange::RevokeDevice(revoke)).await
         }

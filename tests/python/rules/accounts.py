@@ -59,7 +59,10 @@ async def a_revocation_refuses_the_tokens_of_the_device(world: World) -> None:
     shared = world.session("alice", token=first, device=laptop.device)
     assert await outcome(shared) == "TOKEN_EXPIRED"
     await laptop.ping()
-    await world.session("alice", token=own, device=laptop.device)
+    laptop = await world.session("alice", token=own, device=laptop.device)
+    await laptop.start(deviceRevoke={"device": laptop.device})
+    await laptop.ended_with("BAD_TOKEN")
+    await world.session("alice", token=own, device=new_device())
 
 
 @rule("R90")

@@ -51,6 +51,8 @@ pub const REASON_BYTES: usize = 1_000;
 pub const GROUP_CUSTOM_BYTES: usize = 3_072;
 /// Bans and mutes of one group.
 pub const GROUP_SANCTIONS: u32 = 10_000;
+/// The most removals that are remembered for a group. The oldest ones are forgotten first.
+pub const GROUP_REMOVALS: u32 = 10_000;
 /// Longest query of a search, in bytes.
 pub const QUERY_BYTES: usize = 512;
 /// Words and phrases in the query of a search.
@@ -67,6 +69,8 @@ pub const REVOKED_DEVICES: usize = 1_000;
 pub const DEVICE_TOKENS: usize = 16;
 /// The same for all revoked devices of a user.
 pub const REVOKED_TOKENS: usize = 160;
+/// The most evicted or signed-out devices of a user whose tokens are remembered.
+pub const FORMER_DEVICES: usize = 32;
 /// A deleted key of the account data is reported for at least this many later changes.
 pub const ACCOUNT_DATA_DELETIONS: u32 = 1_000;
 /// Members of a channel.

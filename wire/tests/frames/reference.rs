@@ -409,6 +409,11 @@ fn the_limits_in_the_page_are_those_of_the_code() {
             "LIMIT_EXCEEDED",
         ),
         (
+            "removals of a group",
+            limits::GROUP_REMOVALS.into(),
+            "the oldest are forgotten",
+        ),
+        (
             "bytes of a search's query",
             limits::QUERY_BYTES as u64,
             "LIMIT_EXCEEDED",
@@ -441,6 +446,11 @@ fn the_limits_in_the_page_are_those_of_the_code() {
         (
             "revoked tokens of a user",
             limits::REVOKED_TOKENS as u64,
+            "the same",
+        ),
+        (
+            "former devices with tokens",
+            limits::FORMER_DEVICES as u64,
             "the same",
         ),
         (

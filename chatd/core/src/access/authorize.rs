@@ -529,16 +529,8 @@ impl Action for Connect {
         if let Some(token) = self.token
             && lists_token(rows, &revoked_tokens_key(user), token)?
         {
-            // A known device has shared the token. TOKEN_EXPIRED makes it fetch a new one and keep its data.
             let is_known = rows.has(&keys::device(user.key(), device))?;
-            return refuse(
-                if is_known {
-                    Code::TokenExpired
-                } else {
-                    Code::BadToken
-                },
-                "a revoked device has used this token: connect with a new one",
-            );
+            return Err(revoked_token(is_known).into());
         }
         let owner: Profile = rows.load(&keys::profile(user.key()))?.unwrap_or_default();
         check_issued(self.issued_ms, owner.tokens_not_before_ms)?;
@@ -552,6 +544,20 @@ impl Action for Connect {
 pub(crate) fn revoked() -> Refusal {
     let revoked = "this device was revoked: sign in again as a new device";
     Refusal::new(Code::BadToken, revoked)
+}
+
+/// The error for a token of a revoked device. A known device may have shared it, and TOKEN_EXPIRED makes that one
+/// fetch a new token and keep its data.
+pub(crate) fn revoked_token(is_known: bool) -> Refusal {
+    let code = if is_known {
+        Code::TokenExpired
+    } else {
+        Code::BadToken
+    };
+    Refusal::new(
+        code,
+        "a revoked device has used this token: connect with a new one",
+    )
 }
 
 /// Checks a token's time of issue against its user's cutoff, which is 0 if there is none.

@@ -11,7 +11,7 @@ use super::sanctions;
 use crate::base::rules::Rules;
 use crate::schema::rows::group::Group;
 use crate::schema::rows::keys::Values;
-use crate::schema::rows::moderation::{Removal, removal_key};
+use crate::schema::rows::moderation::removal_key;
 use crate::schema::rows::policy::Right;
 use crate::schema::view::{Stepped, refuse};
 
@@ -55,11 +55,7 @@ impl Action for Admit<'_> {
             }
             refusal
         })?;
-        if self.is_join
-            && let Some(removal) =
-                rows.load::<Removal>(&removal_key(GroupId(self.group.group), user))?
-            && removal.msg_id > self.group.deleted_through
-        {
+        if self.is_join && rows.has(&removal_key(GroupId(self.group.group), user))? {
             return refuse(
                 Code::NotAllowed,
                 "you were removed from this group: a member must add you again",

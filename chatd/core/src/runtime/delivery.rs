@@ -24,6 +24,9 @@ pub(super) struct SessionState {
     /// The sessions whose next page is delayed by the catch-up limit or a busy link, by due time.
     pub(super) postponed: BTreeSet<(u64, SessionId)>,
     pub(super) acks: Acks,
+    /// The cursors from another history that devices have claimed. GAP can be lost with its connection, so each one
+    /// is kept until its device acknowledges an event or claims another cursor.
+    pub(super) lost_cursors: BTreeMap<(UserId, DeviceId), u64>,
     pub(super) receipt_subscribers: ReceiptSubscribers,
 }
 

@@ -22,6 +22,7 @@ mod sessions;
 pub(super) mod settings;
 mod split;
 mod split_admission;
+mod tokens;
 pub(super) mod topology;
 
 use std::collections::BTreeSet;

@@ -17,6 +17,7 @@ use super::interface::{Output, VoiceOutput};
 use super::state::{Session, State};
 use super::work::{Pending, Waiting};
 use super::{hook, listener, sanctions};
+use crate::base::level::Feature;
 use crate::base::time::Now;
 use crate::replication::router;
 use crate::rpc::cost;
@@ -145,7 +146,13 @@ impl Session {
                 }
             }
             ToSession::TokensNotBefore(unix_ms) => self.tokens_revoked(unix_ms, out),
-            ToSession::Restriction(news) => self.progress.restrict(news),
+            ToSession::Restriction(news) => {
+                let had_tokens = self.has(Feature::DeviceTokens);
+                self.progress.restrict(news);
+                if !had_tokens {
+                    out.extend(self.record_token());
+                }
+            }
             ToSession::Verdict { req, verdict } => {
                 if let Err(refusal) = hook::take_verdict(self, now, req, *verdict, out) {
                     self.refused(now, req, refusal, out);

@@ -200,7 +200,7 @@ impl Session {
         }
     }
 
-    /// Renews the client's presence and receipt subscriptions.
+    /// Renews the client's presence and receipt subscriptions, and the record of its token.
     fn renew_subscriptions(&mut self, now: Now, out: &mut Vec<Output>) {
         let retry = self.retry.as_mut();
         let due = retry.and_then(|retry| retry.renew_ms.take_if(|due_ms| now.mono_ms >= *due_ms));
@@ -212,8 +212,22 @@ impl Session {
             followed.filter_map(|group| self.renew_receipt_subscription(*group, Bytes::new())),
         );
         out.extend(self.renew_watches());
+        out.extend(self.record_token());
         listener::renew(self, None, out);
         self.clear_retry_state();
+    }
+
+    /// Asks the user's shard to record the session's token, if the cluster does that.
+    pub(super) fn record_token(&self) -> Option<Output> {
+        let identity = self
+            .identity
+            .as_ref()
+            .filter(|_| self.has(Feature::DeviceTokens))?;
+        let account = Box::new(identity.record_token(self.device)?);
+        let origin = self.unnumbered();
+        let shard = router::of_user(&self.map, identity.user);
+        let request = Request::Account { origin, account };
+        Some(Output::Submit(ToShard::new(&self.map, shard, request)))
     }
 
     fn renew_watches(&self) -> Option<Output> {

@@ -181,6 +181,8 @@ pub(crate) enum Notice {
         /// The user who was blocked, or who blocked the owner.
         other: UserId,
     },
+    /// The list of this user's revoked tokens has grown.
+    TokensRevoked(UserId),
     /// A user of this shard has created the last group that the limit allows.
     GroupLimit(UserId),
     /// The shard has reached the level of `Feature::Privacy` from one that had blocks.

@@ -233,7 +233,12 @@ impl Node {
             for output in out.drain(..) {
                 match output {
                     Output::Authenticate(name) => {
-                        inputs.push_back(Input::Authenticated(Ok(Identity::of(APP, &name))));
+                        // A new token for each connection, which its shard has to record.
+                        let identity = Identity {
+                            token_digest: u64::from(session.number) + 1,
+                            ..Identity::of(APP, &name)
+                        };
+                        inputs.push_back(Input::Authenticated(Ok(identity)));
                     }
                     Output::Submit(to) => {
                         self.to_worker

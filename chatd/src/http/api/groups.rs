@@ -258,8 +258,9 @@ pub(super) async fn delete_group(
             Err(refusal) if refusal.code == Code::NotFound && !is_first => 0,
             answer => group_of(answer?)?.members,
         };
-        // An empty page leaves only members whom their erasure is about to remove.
-        if left == 0 || members.is_empty() {
+        // The first read can precede the group's creation. A later empty page leaves only members whom their
+        // erasure is about to remove.
+        if left == 0 || members.is_empty() && !is_first {
             return Ok(StatusCode::NO_CONTENT);
         }
         is_first = false;

@@ -26,6 +26,24 @@ fn a_repeated_deletion_gets_its_first_answer_and_leaves_a_new_group_alone() {
 }
 
 #[test]
+fn a_deletion_that_overlaps_the_creation_finds_no_group_or_removes_all_members() {
+    let folder = scratch::folder().unwrap();
+    let (_node, api) = one_node(folder.path(), &[]);
+    for order in 0..20 {
+        let path = format!("/groups/external:{order}");
+        let group = json!({"external_id": order.to_string(), "name": "Order", "owner": "seller", "members": ["buyer"]});
+        std::thread::scope(|scope| {
+            scope.spawn(|| api.post("/groups", group));
+            until("the group is deleted", || {
+                api.call("DELETE", &path, &Value::Null).0 == 204
+            });
+        });
+        let (_, page) = api.call("GET", &format!("{path}/members"), &Value::Null);
+        assert!(!page.to_string().contains("buyer"), "{page}");
+    }
+}
+
+#[test]
 fn an_erasure_says_that_a_name_had_no_account_and_its_repetition_spares_a_new_one() {
     let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);

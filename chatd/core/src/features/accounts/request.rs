@@ -57,6 +57,7 @@ pub(crate) fn revoke(ex: &mut Exchange<'_>, frame: frame::DeviceRevoke) -> Serve
     let revoke = RevokeDevice {
         device: frame.device,
         even_unknown: false,
+        is_sign_out: frame.device == ex.session.device.0 && ex.session.has(Feature::DeviceTokens),
     };
     change(ex, AccountChange::RevokeDevice(revoke))
 }

@@ -17,7 +17,7 @@ use crate::runtime::fixtures::simulated::Node;
 use crate::runtime::fixtures::simulated::requests::{ask, connect};
 use crate::schema::command::accounts::{Account, AccountChange};
 use crate::schema::rows::account::is_muted;
-use crate::schema::rows::erasure::{Erased, erased_key};
+use crate::schema::rows::erasure::{Erased, Term, erased_key};
 
 fn revoke(device: u64) -> Body {
     Body::DeviceRevoke(frame::DeviceRevoke { device })
@@ -109,13 +109,17 @@ fn a_cutoff_ends_sessions_with_older_tokens_and_refuses_them_at_hello_and_reauth
 }
 
 #[test]
-fn a_new_account_cannot_reauthenticate_with_a_token_of_the_erased_one() {
+fn a_new_account_has_the_mute_and_the_token_cutoff_of_the_erased_one() {
     let mut node = Node::new(1, 1);
     node.crash_and(|_, store| {
         let (mut store, inbox) = (store.restarted(), UserId::of("default", "ann").key());
         let erased = Erased {
             erasure: 1,
             tokens_not_before_ms: 100,
+            mute: Some(Term {
+                since_ms: 1,
+                until_ms: 0,
+            }),
             ..Erased::default()
         };
         let header = prost::Message::encode_to_vec(&erased).into();
@@ -130,6 +134,11 @@ fn a_new_account_cannot_reauthenticate_with_a_token_of_the_erased_one() {
         ask(&mut node, session, Body::Reauth(frame::Reauth { token })),
         Err(Code::BadToken)
     );
+    let profile = Body::ProfileSet(frame::ProfileSet {
+        display_name: Some("Ann".into()),
+        ..Default::default()
+    });
+    assert_eq!(ask(&mut node, session, profile), Err(Code::Muted));
 }
 
 #[test]

@@ -208,7 +208,7 @@ fn apply(
         if shard.context.rules.records_departures() && !plan.row.channel {
             departures::record_departures(shard, group, head.seq, &plan.left, changes)?;
         }
-        moderation::apply::removals::record(shard, op, &plan.left, msg_id, changes)?;
+        moderation::apply::removals::record(shard, op, &mut plan.row, &plan.left, msg_id, changes)?;
         let event = GroupMessage {
             group: group.0,
             group_seq: head.seq,

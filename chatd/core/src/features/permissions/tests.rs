@@ -539,7 +539,14 @@ fn the_rights_to_create_groups_and_channels_follow_until_they_are_set() {
     .map(Right::bit);
     let (all, upload) = (direct | groups | channels, Right::Upload.bit());
     // Each change has its rules, what it allows and denies, and what is denied afterwards.
-    let histories: [&[(Rules, u32, u32, u32)]; 5] = [
+    let histories: [&[(Rules, u32, u32, u32)]; 6] = [
+        // Level 6 has not recorded what was allowed, so the backend allows it once more.
+        &[
+            (Rules::Six, groups | channels, direct, direct),
+            (Rules::Seven, 0, direct, all),
+            (Rules::Seven, groups | channels, 0, direct),
+            (Rules::Seven, 0, direct, direct),
+        ],
         &[(Rules::Seven, 0, direct, all), (Rules::Seven, direct, 0, 0)],
         &[
             (Rules::Seven, channels, groups, groups),

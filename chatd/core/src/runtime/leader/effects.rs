@@ -5,7 +5,7 @@ use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{Body, Done},
-    ids::{GroupId, ShardId, UserId},
+    ids::{GroupId, SessionId, ShardId, UserId},
 };
 
 use super::{Leader, Leading};
@@ -58,7 +58,7 @@ impl<S: ShardStore> Leading<'_, S> {
             self.leader.reads.sent_copy_applied();
         }
         for notice in effects.notices {
-            self.notice(shared, item, notice);
+            self.notice(shared, item, notice, waiter.session());
         }
         let is_refused = matches!(effects.answer, Some(Answer::Refused(_)));
         if is_refused
@@ -180,7 +180,13 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    fn notice(&mut self, shared: &mut Shared, item: &Item, notice: Notice) {
+    fn notice(
+        &mut self,
+        shared: &mut Shared,
+        item: &Item,
+        notice: Notice,
+        requester: Option<SessionId>,
+    ) {
         let (features, mut cx) = self.features(shared);
         match notice {
             // Applying has already stored the settings. Shard 0 now sends them to the other shards.
@@ -196,6 +202,10 @@ impl<S: ShardStore> Leading<'_, S> {
                     let (features, mut cx) = self.features(shared);
                     features.erased(&mut cx, user);
                 }
+            }
+            Notice::TokensRevoked(user) => {
+                let ended = self.end_revoked_sessions(shared, user, requester);
+                self.stop_unless(ended);
             }
             Notice::GroupLimit(user) => Features::announce_group_limit(&mut cx, user),
             Notice::LevelRises(level) => Features::announce_level(&mut cx, level),

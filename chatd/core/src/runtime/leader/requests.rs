@@ -75,12 +75,8 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.leader.delivery.credit(now_ms, session, events);
             }
             Request::Account { origin, account } => {
-                match self.state.check_feature(account.feature()) {
-                    Ok(()) => {
-                        self.propose_for(shared, *account, Bytes::new(), Waiter::Request(origin));
-                    }
-                    Err(refusal) => shared.out.refuse(origin, refusal),
-                }
+                let taken = self.change_account(shared, origin, *account);
+                self.stop_unless(taken);
             }
             Request::ReadTail {
                 origin,

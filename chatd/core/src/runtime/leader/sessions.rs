@@ -23,7 +23,6 @@ use crate::runtime::refusals::{disk_full, wal_full};
 use crate::runtime::shared::Shared;
 use crate::runtime::state_machine::Run;
 use crate::schema::command::{Command, attach};
-use crate::schema::rows::account::{device_tokens_key, lists_token};
 use crate::schema::rows::erasure;
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::view::Context;
@@ -36,6 +35,8 @@ use crate::shard::leader::delivery::Feed;
 const UNKNOWN_EVENTS: u64 = EVENT_BATCH as u64;
 /// The most events that are read to tell whether a cursor is from another history.
 const EXAMINED_EVENTS: usize = 16;
+/// The most devices whose cursor from another history a leader remembers.
+const MAX_LOST_CURSORS: usize = 100_000;
 /// The range of seconds between two HELLOs of a client that gave up on the first.
 const GIVEN_UP_S: RangeInclusive<u32> = 2..=60;
 
@@ -116,19 +117,6 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Records the token of a session whose Attach command is discarded.
-    fn record_token(&mut self, attach: &Attach) {
-        let identity = &attach.identity;
-        let key = device_tokens_key(identity.user, attach.device);
-        if let Some(token) = identity.token()
-            && self.state.level().has(Feature::DeviceTokens)
-            && lists_token(self.state.replica.store(), &key, token) == Ok(false)
-            && let Some(command) = identity.record_token(attach.device)
-        {
-            self.leader.proposals.push_own(command, Bytes::new());
-        }
-    }
-
     /// Attaches a session read-only after its command has waited too long for WAL space.
     pub(super) fn attach_without_wal_space(&mut self, shared: &mut Shared, waiting: WaitingAttach) {
         // The connection may have been lost meanwhile.
@@ -163,8 +151,6 @@ impl<S: ShardStore> Leading<'_, S> {
                 if attach.foreground {
                     // No row records this session.
                     self.leader.earliest_seen_ms = 0;
-                } else if !shared.disk_full {
-                    self.record_token(&attach);
                 }
                 self.attached(shared, &WaitingAttach { attach, cursor }, &answer, false);
             }
@@ -244,8 +230,8 @@ impl<S: ShardStore> Leading<'_, S> {
         // A live session cannot go back in its inbox, so its client connects again first.
         if is_committed && attach.reattach.is_none() && self.state.level().has(Feature::LostCursors)
         {
-            let claimed = attach.resume.map_or(0, |it| it.inbox_seq);
-            if placed.is_none() || self.was_never_sent(user, cursor, claimed, seen_ms) {
+            let is_lost = self.note_lost_cursor(attach, cursor, head, seen_ms);
+            if is_lost || placed.is_none() {
                 placed = Some(inbox_state.restart());
             }
         }
@@ -281,6 +267,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let feed = Feed {
             user,
             device: attach.device,
+            token_digest: attach.identity.token_digest,
             first,
             hello_s: attach.hello_s,
             encoding: attach.encoding,
@@ -305,15 +292,47 @@ impl<S: ShardStore> Leading<'_, S> {
         let (features, mut cx) = self.features(shared);
         let started = features.attached(&mut cx, attach);
         self.stop_unless(started);
+        // The Attach command may have been discarded, or proposed before the finalization.
+        if let Some(record) = attach.identity.record_token(attach.device) {
+            let queued = self.record_token(shared, session, record);
+            self.stop_unless(queued);
+        }
+        self.advance_cursor(shared.now.mono_ms, waiting, cursor, acked, gap);
+    }
+
+    /// Collects what a resume has `acked`, and the `gap` that it skips, for a device with this stored `cursor`.
+    fn advance_cursor(
+        &mut self,
+        now_ms: u64,
+        waiting: &WaitingAttach,
+        cursor: u64,
+        acked: u64,
+        gap: u64,
+    ) {
+        let (user, device) = (waiting.attach.identity.user, waiting.attach.device);
         let acks = &mut self.leader.sessions.acks;
-        let now_ms = shared.now.mono_ms;
         if gap > cursor {
-            acks.pass_gap(now_ms, user, attach.device, gap);
+            acks.pass_gap(now_ms, user, device, gap);
         }
         let has = waiting.cursor.max(cursor).max(gap);
         if acked > has {
-            acks.ack(now_ms, user, attach.device, has, acked);
+            acks.ack(now_ms, user, device, has, acked);
         }
+    }
+
+    /// Whether the cursor that a device claims is from another history. If so, the leader remembers it.
+    fn note_lost_cursor(&mut self, attach: &Attach, acked: u64, head: u64, seen_ms: u64) -> bool {
+        let (user, claimed) = (
+            attach.identity.user,
+            attach.resume.map_or(0, |it| it.inbox_seq),
+        );
+        let is_new = claimed > head || self.was_never_sent(user, acked, claimed, seen_ms);
+        let lost = &mut self.leader.sessions.lost_cursors;
+        let is_lost = lost.remove(&(user, attach.device)) == Some(claimed) || is_new;
+        if is_lost && lost.len() < MAX_LOST_CURSORS {
+            lost.insert((user, attach.device), claimed);
+        }
+        is_lost
     }
 
     /// Whether a device claims an event of this term, although it has had no session in it. The device then has another
@@ -435,6 +454,10 @@ impl<S: ShardStore> Leading<'_, S> {
             Ok(None) => {}
             Ok(Some(acked)) => {
                 if let Some(feed) = self.leader.delivery.feed(session) {
+                    self.leader
+                        .sessions
+                        .lost_cursors
+                        .remove(&(feed.user, acked.device));
                     let acks = &mut self.leader.sessions.acks;
                     acks.ack(now_ms, feed.user, acked.device, acked.from, acked.to);
                 }

@@ -61,7 +61,12 @@ impl Account {
         match self.change {
             Some(AccountChange::Sanction(_)) => Feature::Moderation,
             Some(AccountChange::CheckedProfile(_)) => Feature::PublicTexts,
-            Some(AccountChange::UseToken(_)) => Feature::DeviceTokens,
+            Some(
+                AccountChange::UseToken(_)
+                | AccountChange::RevokeDevice(RevokeDevice {
+                    is_sign_out: true, ..
+                }),
+            ) => Feature::DeviceTokens,
             _ => Feature::Accounts,
         }
     }
@@ -134,4 +139,7 @@ pub struct RevokeDevice {
     /// Whether the number is banned even if the user has no such device at present.
     #[prost(bool, tag = "2")]
     pub even_unknown: bool,
+    /// The device revokes itself. Its tokens stay valid, because its user may sign in again with one.
+    #[prost(bool, tag = "100")]
+    pub is_sign_out: bool,
 }

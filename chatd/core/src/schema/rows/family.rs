@@ -85,7 +85,7 @@ families! {
     20 ENCRYPTED_GROUP: User, Some(Encryption), Never, [WithInbox], Internal, WithOwner;
     /// No sub-key. The time at which a foreground session last began or ended.
     21 LAST_SEEN: User, Some(LastSeen), Never, [WithInbox], Omitted, WithOwner;
-    /// `device u64`. The digest and the expiry of the tokens that the device has used. The row without a sub-key has those of
+    /// `device u64`. The digest and the expiry of the tokens that a current or former device has used. The row without a sub-key has those of
     /// the revoked devices.
     24 TOKENS: User, Some(DeviceTokens), Never, [WithInbox], Omitted, WithOwner;
     /// `inbox_seq u64`. The event header (`wire/proto/src/event.rs`), with a body.
@@ -134,7 +134,7 @@ families! {
     /// lies in the future.
     64 DEDUP: UserOrGroup, None, WithId, [WithInbox, Masked(Mask::Digest), Keeps("the id, at receivers and groups")], Internal, WithOwner;
     /// No sub-key. group, app, name, creator, created_ms, epoch, members, owners, shards, dedup_before_ms,
-    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through, avatar, knows_former_members, doublings, is_direct and reserved.
+    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through, avatar, knows_former_members, doublings, is_direct, reserved and removals.
     96 GROUP: Group, None, Never, [Masked(Mask::GroupName), Keeps("the id of its creator, and a name that users chose")], Omitted, WithOwner;
     /// `member's inbox key u64`. user, name, role, joined_seq, joined_id and sees_earlier.
     97 MEMBER: Group, None, Never, [WithMembership], Omitted, WithOwner;

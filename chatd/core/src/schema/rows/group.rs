@@ -122,6 +122,9 @@ pub struct Group {
     /// The bits of the permissions that the backend has set to `backend` since feature level 7.
     #[prost(uint32, tag = "100")]
     pub reserved: u32,
+    /// The number of rows of removals.
+    #[prost(uint32, tag = "101")]
+    pub removals: u32,
 }
 
 /// The row that says that a user has left a group at some time.

@@ -24,7 +24,7 @@ pub(crate) struct GroupSanction {
 /// The removal of a member by somebody else. It means nothing while the user is a member again.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Removal {
-    /// The id of the change, which tells a deleted group from a new one with its id.
+    /// The id of the change, by which the oldest removals are found.
     #[prost(int64, tag = "1")]
     pub(crate) msg_id: i64,
 }

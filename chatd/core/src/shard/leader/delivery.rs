@@ -38,6 +38,8 @@ pub(crate) struct Feed {
     /// The user whose inbox it follows.
     pub user: UserId,
     pub device: DeviceId,
+    /// The digest of the session's current token, or 0 if no revocation can list it.
+    pub token_digest: u64,
     /// The log index at which the session first attached, possibly under another leader.
     pub first: u64,
     /// When the session's HELLO arrived, in seconds of its node's clock.
@@ -162,6 +164,13 @@ impl Delivery {
     #[must_use]
     pub(crate) fn feed(&self, session: SessionId) -> Option<&Feed> {
         self.feeds.get(&session).map(Box::as_ref)
+    }
+
+    /// Records the token with which a session continues.
+    pub(crate) fn set_token(&mut self, session: SessionId, digest: u64) {
+        if let Some(feed) = self.feeds.get_mut(&session) {
+            feed.token_digest = digest;
+        }
     }
 
     /// The number of attached sessions.

@@ -53,9 +53,6 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
     if has_accounts {
         accounts::apply::devices::name(attach, changes);
     }
-    if let Some(token) = attach.token {
-        accounts::apply::devices::record_token(shard, user, device, token, changes)?;
-    }
     let head: Head = shard.load(&keys::head(inbox))?.unwrap_or_default();
     let known: Option<Device> = shard.load(&keys::device(inbox, device))?;
     let generation = shard.settings().map_or(0, |settings| settings.generation);
@@ -76,10 +73,15 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
     };
     match dropped {
         Some(dropped) if has_accounts => {
-            accounts::apply::devices::forget_device(shard, user, dropped, changes)?
+            accounts::apply::devices::keep_tokens(shard, user, dropped, changes)?;
+            accounts::apply::devices::forget_device(shard, user, dropped, changes)?;
         }
         Some(dropped) => changes.delete(keys::device(inbox, dropped)),
         None => {}
+    }
+    // This follows the eviction, which can delete the tokens of a former device that returns.
+    if let Some(token) = attach.token {
+        accounts::apply::devices::record_token(shard, user, device, token, changes)?;
     }
     changes.put(
         keys::device(inbox, device),

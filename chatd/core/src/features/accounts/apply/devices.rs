@@ -1,12 +1,13 @@
 //! Names and revokes devices.
 //!
 //! A revoked device leaves a tombstone, because a device without a row could attach as a new one. Its tokens
-//! are refused too, because a client chooses its own device number.
+//! are refused too, because a client chooses its own device number. The tokens of a device that was evicted or has
+//! signed out stay valid, and are remembered in case somebody revokes that device later.
 
 use chat_proto::{
     error::Code,
     ids::{DeviceId, UserId},
-    limits::{DEVICE_TOKENS, REVOKED_DEVICES, REVOKED_TOKENS},
+    limits::{DEVICE_TOKENS, FORMER_DEVICES, REVOKED_DEVICES, REVOKED_TOKENS},
 };
 
 use crate::features::mls;
@@ -57,13 +58,14 @@ fn add_tokens(
     all.sort_unstable_by(|one, other| other.cmp(one));
     all.dedup();
     all.truncate(limit);
-    if all != old.all {
+    // An eviction by the same command may have deleted the row.
+    if all != old.all || changes.writes.iter().any(|it| it.key == key) {
         changes.put(key, &Tokens { all });
     }
     Ok(())
 }
 
-/// Deletes all rows of a device that was revoked or evicted.
+/// Deletes the rows of a device that was revoked or evicted, except its tokens.
 pub(crate) fn forget_device(
     shard: &View<'_>,
     user: UserId,
@@ -73,13 +75,43 @@ pub(crate) fn forget_device(
     changes.delete(keys::device(user.key(), device));
     changes.delete(device_name_key(user, device));
     let failure = crate::schema::rows::account::push_failure_key(user, device);
-    for key in [failure, device_tokens_key(user, device)] {
-        if shard.has(&key)? {
-            changes.delete(key);
-        }
+    if shard.has(&failure)? {
+        changes.delete(failure);
     }
     changes.delete(queue::subscription_key(user, device));
     mls::apply::key_packages::forget_device(shard, user, device, changes)
+}
+
+/// Makes room for the tokens of a device that leaves, by deleting those of the former devices that expire first.
+pub(crate) fn keep_tokens(
+    shard: &View<'_>,
+    user: UserId,
+    leaving: DeviceId,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    if !shard.has(&device_tokens_key(user, leaving))? {
+        return Ok(());
+    }
+    let rows = shard.range(&keys::all(user.key(), family::TOKENS, &[], usize::MAX))?;
+    if rows.len() <= FORMER_DEVICES {
+        return Ok(());
+    }
+    let mut former = Vec::new();
+    for (key, row) in rows {
+        if key == revoked_tokens_key(user) {
+            continue;
+        }
+        let device = DeviceId(key.number(0));
+        if device != leaving && !shard.has(&keys::device(user.key(), device))? {
+            let tokens: Tokens = keys::decode(&key, &row)?;
+            former.push((tokens.all.first().copied(), key));
+        }
+    }
+    former.sort_unstable();
+    for (_, key) in former.into_iter().rev().skip(FORMER_DEVICES - 1) {
+        changes.delete(key);
+    }
+    Ok(())
 }
 
 pub(crate) fn revoke(
@@ -89,17 +121,17 @@ pub(crate) fn revoke(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let device = DeviceId(revoke.device);
-    let tombstone = revoked_device_key(user, device);
-    if shard.has(&tombstone)? {
-        return Ok(());
-    }
-    if !revoke.even_unknown && !shard.has(&keys::device(user.key(), device))? {
-        return refuse(
-            Code::NotFound,
-            "you have no such device: name a device that DEVICES lists",
-        );
-    }
-    if let Some(used) = shard.load::<Tokens>(&device_tokens_key(user, device))? {
+    let (tombstone, tokens) = (
+        revoked_device_key(user, device),
+        device_tokens_key(user, device),
+    );
+    let used = shard.load::<Tokens>(&tokens)?;
+    let is_known = used.is_some() || shard.has(&keys::device(user.key(), device))?;
+    // The device's own sessions end first, because they get another error than those that share a token.
+    changes.notice(Notice::Account(user, AccountNotice::Revoked(device)));
+    if revoke.is_sign_out {
+        keep_tokens(shard, user, device, changes)?;
+    } else if let Some(used) = used {
         add_tokens(
             shard,
             revoked_tokens_key(user),
@@ -107,6 +139,17 @@ pub(crate) fn revoke(
             REVOKED_TOKENS,
             changes,
         )?;
+        changes.delete(tokens);
+        changes.notice(Notice::TokensRevoked(user));
+    }
+    if shard.has(&tombstone)? {
+        return Ok(());
+    }
+    if !revoke.even_unknown && !is_known {
+        return refuse(
+            Code::NotFound,
+            "you have no such device: name a device that DEVICES lists",
+        );
     }
     forget_device(shard, user, device, changes)?;
     if shard.context.rules.has_privacy() {
@@ -114,7 +157,6 @@ pub(crate) fn revoke(
     }
     let revoked_ms = shard.context.ts_ms;
     changes.put(tombstone, &RevokedDevice { revoked_ms });
-    changes.notice(Notice::Account(user, AccountNotice::Revoked(device)));
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use chat_proto::{
     frame::{Role, group_change},
     ids::GroupId,
-    limits::{GROUP_SANCTIONS, OPEN_REPORTS},
+    limits::{GROUP_REMOVALS, GROUP_SANCTIONS, OPEN_REPORTS},
 };
 
 use super::*;
@@ -15,6 +15,8 @@ use crate::schema::command::messages::Send;
 use crate::schema::command::mls::MlsOp;
 use crate::schema::command::report::Report;
 use crate::schema::rows::family;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::moderation::removal_key;
 use crate::shard::effects::{Answer, Effects};
 
 fn code(effects: Effects) -> Result<(), Code> {
@@ -93,6 +95,47 @@ fn the_deletion_of_a_group_deletes_its_mutes() {
     sanction(world, group, "bob", terms(false, 0)).unwrap();
     assert_eq!(stored(world), 1);
     let mut op = op_on(world, group, group_change::Kind::Removed, "ann");
+    (op.deletes, op.by_server) = (true, true);
+    code(world.commit_op(&op)).unwrap();
+    assert_eq!(stored(world), 0);
+}
+
+#[test]
+fn a_group_forgets_its_oldest_removals_at_the_limit_and_all_when_it_is_deleted() {
+    use group_change::Kind::{Added, Removed};
+    const STEP: u32 = 500;
+    let mut settings = World::new(1).settings;
+    (settings.level, settings.group_members) = (7, 2 * STEP);
+    let world = &mut World::with(settings);
+    world.rules = crate::base::rules::Rules::Seven;
+    let group = world.create(&person("ann"), &[]);
+    let home = world.home(group.key());
+    let stored = |world: &World| {
+        let rows = world.stores[&home].rows();
+        rows.filter(|it| it.0.family == family::REMOVAL).count()
+    };
+    let add_and_remove = |world: &mut World, first: u32| {
+        for kind in [Added, Removed] {
+            let mut op = op_on(world, group, kind, "ann");
+            let people = (first..first + STEP).map(|it| person(&it.to_string()));
+            op.members = people.map(|it| member(&it, Role::Member)).collect();
+            code(world.commit_op(&op)).unwrap();
+        }
+    };
+    for step in 0..GROUP_REMOVALS / STEP {
+        add_and_remove(world, step * STEP);
+    }
+    // A second removal of a user replaces the first.
+    add_and_remove(world, 0);
+    assert_eq!(stored(world), GROUP_REMOVALS as usize);
+    add_and_remove(world, GROUP_REMOVALS);
+    assert!(stored(world) < GROUP_REMOVALS as usize);
+    let is_kept = [0, STEP, GROUP_REMOVALS].map(|name| {
+        let key = removal_key(group, person(&name.to_string()).user());
+        world.stores[&home].has(&key).unwrap()
+    });
+    assert_eq!(is_kept, [true, false, true]);
+    let mut op = op_on(world, group, Removed, "ann");
     (op.deletes, op.by_server) = (true, true);
     code(world.commit_op(&op)).unwrap();
     assert_eq!(stored(world), 0);

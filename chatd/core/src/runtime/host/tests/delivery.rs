@@ -241,10 +241,39 @@ fn a_cursor_from_after_a_disk_snapshot_gets_gap_although_the_inbox_has_passed_it
         let session = node.attach("bob", device, Node::resume_from(inbox_seq));
         resumed(&node, session).unwrap()
     };
-    assert_eq!(place(1, 4), Body::Gap(frame::Gap { oldest: 1, head: 5 }));
-    for from in [3, 5] {
-        assert_eq!(place(2, from), Body::Resumed(frame::Resumed { from }));
+    // The first GAP is lost with its connection.
+    for _ in 0..2 {
+        assert_eq!(place(1, 4), Body::Gap(frame::Gap { oldest: 1, head: 5 }));
     }
+    for (device, from) in [(1, 5), (2, 3), (2, 5)] {
+        assert_eq!(place(device, from), Body::Resumed(frame::Resumed { from }));
+    }
+}
+
+#[test]
+fn a_cursor_that_was_ahead_gets_gap_until_its_device_acknowledges_an_event() {
+    let mut node = sent(3);
+    let ann = node.attach("ann", 1, None);
+    let mut bobs = node.attach("bob", 1, Node::resume_from(5));
+    for req in [4, 5] {
+        node.text(ann, req, "bob", &req.to_string());
+        node.wait_sent(ann, req);
+    }
+    node.run_until(500, |node| node.texts(bobs).len() == 2);
+    bobs = node.attach("bob", 1, Node::resume_from(5));
+    assert_eq!(
+        resumed(&node, bobs),
+        Some(Body::Gap(frame::Gap { oldest: 1, head: 5 }))
+    );
+    node.text(ann, 6, "bob", "6");
+    node.run_until(500, |node| node.texts(bobs).len() == 1);
+    node.ack(bobs, 6);
+    node.run(50);
+    bobs = node.attach("bob", 1, Node::resume_from(5));
+    assert_eq!(
+        resumed(&node, bobs),
+        Some(Body::Resumed(frame::Resumed { from: 5 }))
+    );
 }
 
 #[test]
