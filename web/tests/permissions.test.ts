@@ -150,6 +150,6 @@ test("an encrypted group shows a change of permissions, and stays readable", asy
 test("the app's permissions are read", async () => {
   assert.deepEqual(await ana.permissions(), APP_DEFAULTS);
   await server.permit({ createGroups: false });
-  assert.deepEqual(await ana.permissions(), { ...APP_DEFAULTS, createGroups: false });
+  assert.deepEqual(await ana.permissions(), { ...APP_DEFAULTS, createGroups: false, createChannels: false });
   await assert.rejects(ana.createGroup("refused"), forbidden);
 });

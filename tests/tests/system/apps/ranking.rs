@@ -140,6 +140,8 @@ async fn a_cluster_learns_a_planted_preference_and_keeps_it_across_a_restart() -
     bad_requests_are_refused(node).await?;
 
     let before = model(node).await?;
+    // This device connects anew below, and its old client would take the session back.
+    users[1].0.close().await;
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes.iter_mut().try_for_each(Node::launch)?;
     all_ready(&mut cluster.nodes)?;

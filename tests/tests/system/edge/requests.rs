@@ -263,7 +263,7 @@ async fn numbers_beyond_what_exists_are_refused_or_empty_and_overflow_nothing() 
         let hello_frame = hello_with("dev:alice", |it| it.resume = Some(resume));
         let mut ahead = Client::connect(&node, Encoding::Proto, false).await;
         ahead.send(&hello_frame).await;
-        assert_eq!(ahead.closed().await.code, 4609);
+        ahead.until(variant!(Body::Gap)).await;
     }
     Client::hello(&node, "alice").await.is_served().await;
     assert_eq!(node.get("/readyz").unwrap().0, 200);

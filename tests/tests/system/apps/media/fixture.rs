@@ -111,7 +111,8 @@ impl Store {
             .list(None)
             .map_ok(|it| it.location.to_string());
         let mut paths: Vec<_> = listed.try_collect().await?;
-        paths.retain(|path| path != "signing.key" && !path.starts_with("owners/"));
+        let is_lease = |path: &str| path.starts_with("owners/") || path.starts_with("renewals/");
+        paths.retain(|path| path != "signing.key" && !is_lease(path));
         Ok(paths)
     }
 }
