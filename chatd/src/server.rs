@@ -66,6 +66,7 @@ use crate::edge::shared::Shared;
 use crate::edge::websocket::upgrade;
 use crate::edge::{overload, quic};
 use crate::http::admin::drain::Drain;
+use crate::http::admin::gauges::watch_disk;
 use crate::http::admin::state::{Admin, Parts};
 use crate::http::admin::{audit, port};
 use crate::object_storage::media::Media;
@@ -216,10 +217,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         limits: settings.protocol_limits(),
     }));
     let disk = admin.parts.gauges.data.clone();
-    tokio::spawn(crate::http::admin::gauges::watch_disk(
-        disk,
-        Arc::clone(&metrics),
-    ));
+    tokio::spawn(watch_disk(disk, Arc::clone(&metrics)));
     admin_port::serve(settings, admin_listener, &admin)?;
     tracing::info!(address = %admin_address, "the admin port answers; the WAL is read next");
     if cluster::is_removed(&data)? {

@@ -72,6 +72,9 @@ test("a guest joins by link, and the page follows the permissions", { skip: with
   await guest.getByText("You are not a member of this conversation.").waitFor();
   await guest.evaluate((hash) => (location.hash = hash), `#join/${id}`);
   await button(guest, "Join").click();
+  await guest.getByText("You cannot join with this link.").waitFor();
+  await owner.addMembers(id, ["gus"]);
+  await guest.goto(`${server.url}/?as=gus#c/${id}`);
   await guest.getByText("Only owners can write here.").waitFor();
 
   await guest.goto(`${server.url}/?as=gus#to/ann`);

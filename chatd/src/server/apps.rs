@@ -219,16 +219,12 @@ impl Apps {
             Arc::clone(&dispatcher).follow_endpoints(),
         ));
         tokio::spawn(watchdog.task("webhook survey", Arc::clone(&dispatcher).survey_queues()));
-        tokio::spawn(watchdog.task(
-            "webhook subscriptions",
-            crate::workers::webhooks::subscriptions::repair(caller.clone()),
-        ));
+        let repair = crate::workers::webhooks::subscriptions::repair(caller.clone());
+        tokio::spawn(watchdog.task("webhook subscriptions", repair));
         tokio::spawn(watchdog.task("webhook dispatcher", dispatcher.run()));
 
-        tokio::spawn(watchdog.task(
-            "directory backfill",
-            crate::workers::directory::backfill(caller.clone()),
-        ));
+        let backfill = crate::workers::directory::backfill(caller.clone());
+        tokio::spawn(watchdog.task("directory backfill", backfill));
         let eraser = Eraser {
             caller: caller.clone(),
             membership: admin.membership().cloned(),

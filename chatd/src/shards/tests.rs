@@ -161,7 +161,7 @@ impl Node {
             event_credits: 10_000,
             ..attach_of(&registration, name)
         };
-        self.submit(user.0, Request::Attach(attach));
+        self.submit(user.0, Request::Attach(Box::new(attach)));
         match next(&registration) {
             ToSession::Attached(attached) => (registration, attached),
             other => panic!("{other:?}"),

@@ -27,7 +27,7 @@ impl Kept {
 }
 
 pub(crate) fn strip(file: &[u8]) -> Option<Vec<u8>> {
-    let (_, _, content, _) = split_chunk(file)?;
+    let ((_, _, content), _) = split_chunk(file)?;
     let mut kept = needed(content.get(4..)?, false)?;
     if kept.bytes.starts_with(b"VP8X") {
         let removed = if kept.has_exif { 0 } else { EXIF_FLAG };
@@ -38,19 +38,22 @@ pub(crate) fn strip(file: &[u8]) -> Option<Vec<u8>> {
         .then(|| [&file[..4], &size, &file[8..12], &kept.bytes].concat())
 }
 
-/// The kind, the stated size and the padded data of the first chunk, and the bytes after it.
-fn split_chunk(bytes: &[u8]) -> Option<(&[u8], u32, &[u8], &[u8])> {
+/// The kind, the stated size and the padded data of a chunk.
+type Chunk<'a> = (&'a [u8], u32, &'a [u8]);
+
+/// The first chunk, and the bytes after it.
+fn split_chunk(bytes: &[u8]) -> Option<(Chunk<'_>, &[u8])> {
     let (kind, rest) = bytes.split_at_checked(4)?;
     let (size, rest) = rest.split_first_chunk()?;
     let size = u32::from_le_bytes(*size);
     let padded = usize::try_from(size.saturating_add(size % 2)).ok()?;
     let (data, after) = rest.split_at(padded.min(rest.len()));
-    Some((kind, size, data, after))
+    Some(((kind, size, data), after))
 }
 
 fn needed(mut chunks: &[u8], is_frame: bool) -> Option<Kept> {
     let mut kept = Kept::default();
-    while let Some((kind, size, data, after)) = split_chunk(chunks) {
+    while let Some(((kind, size, data), after)) = split_chunk(chunks) {
         match kind {
             b"VP8 " | b"VP8L" | b"VP8X" | b"ALPH" | b"ANIM" | b"ICCP" => {
                 kept.push(kind, size, data)?;

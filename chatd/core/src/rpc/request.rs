@@ -114,7 +114,7 @@ impl ToShard {
 pub enum Request {
     /// Begins the session at its user's shard. Answered by `ToSession::Attached`
     /// or `ToSession::Close`.
-    Attach(Attach),
+    Attach(Box<Attach>),
     /// Ends the session.
     Detach {
         /// The session, which may have ended before it was attached.

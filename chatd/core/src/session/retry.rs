@@ -278,7 +278,7 @@ impl Session {
                 units,
             }),
         };
-        let request = Request::Attach(attach);
+        let request = Request::Attach(Box::new(attach));
         Some(ToShard::new(&self.map, shard, request))
     }
 

@@ -427,7 +427,7 @@ fn a_session_that_goes_on_where_the_queue_is_full_comes_again() {
         device_name: String::new(),
         reattach: None,
     };
-    let request = Request::Attach(attach);
+    let request = Request::Attach(Box::new(attach));
     let attach = ToNode::Request(ToShard {
         shard: SHARD,
         epoch: 1,

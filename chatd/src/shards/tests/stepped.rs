@@ -240,7 +240,7 @@ impl Stepped {
         let registration = self.sessions.open();
         let user = UserId::of("default", name);
         let attach = attach_of(&registration, name);
-        self.submit(user.0, Request::Attach(attach));
+        self.submit(user.0, Request::Attach(Box::new(attach)));
         for _ in 0..SOON {
             match registration.mailbox().take() {
                 Some(ToSession::Attached(attached)) => return Some((registration, attached)),

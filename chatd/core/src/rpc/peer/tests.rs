@@ -46,7 +46,7 @@ fn attach(resume: Option<Resume>) -> Request {
         issued_ms: None,
         token_digest: 0,
     };
-    Request::Attach(Attach {
+    Request::Attach(Box::new(Attach {
         session,
         identity,
         device,
@@ -63,7 +63,7 @@ fn attach(resume: Option<Resume>) -> Request {
             gap: 2,
             units: -5,
         }),
-    })
+    }))
 }
 
 fn requests() -> Vec<Request> {

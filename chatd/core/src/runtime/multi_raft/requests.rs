@@ -29,7 +29,7 @@ impl<S: ShardStore> Shard<S> {
 
     pub(crate) fn request(&mut self, shared: &mut Shared, request: Request) {
         match request {
-            Request::Attach(attach) => self.attach(shared, attach),
+            Request::Attach(attach) => self.attach(shared, *attach),
             Request::Detach { session, user } => {
                 shared
                     .confirmed_reads
@@ -71,7 +71,7 @@ impl<S: ShardStore> Shard<S> {
             return leading.prepare(shared, attach);
         }
         if self.state.stopped.is_some() || !self.may_lead_soon() {
-            return self.not_led(shared, &Request::Attach(attach));
+            return self.not_led(shared, &Request::Attach(Box::new(attach)));
         }
         if self.early.len() >= MAX_WAITING {
             // A session that can be redirected stays connected, and attaches again.

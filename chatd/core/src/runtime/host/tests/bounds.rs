@@ -306,7 +306,7 @@ pub(super) fn attach(session: u64) -> ToShard {
     ToShard {
         shard: ShardId(1),
         epoch: 1,
-        request: Request::Attach(attach),
+        request: Request::Attach(Box::new(attach)),
     }
 }
 

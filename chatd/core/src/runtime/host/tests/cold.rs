@@ -368,7 +368,7 @@ fn attach(node: &Node, number: u64) -> ToShard {
     ToShard {
         shard,
         epoch: 1,
-        request: Request::Attach(attach),
+        request: Request::Attach(Box::new(attach)),
     }
 }
 
@@ -489,7 +489,7 @@ fn who_has_waited_for_room_leaves_a_place_to_the_next() {
         let Request::Attach(attach) = request else {
             panic!("{request:?}")
         };
-        assert!(reads.queue_attach(shard, Box::new(attach)).is_ok());
+        assert!(reads.queue_attach(shard, attach).is_ok());
         assert!(reads.next_waiting().is_some());
     }
 }

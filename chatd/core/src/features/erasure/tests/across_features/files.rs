@@ -103,13 +103,10 @@ impl Shards {
     fn set_picture(&self, who: &Person, group: GroupId, url: &str) {
         let id = self.world().id();
         let mut op = self.world().op_command(who, group, id, Kind::Unspecified);
-        op.data = Some(
-            GroupData {
-                avatar_url: Some(url.into()),
-                ..GroupData::default()
-            }
-            .into(),
-        );
+        op.data = Some(GroupData {
+            avatar_url: Some(url.into()),
+            ..GroupData::default()
+        });
         assert_eq!(code(&self.world().commit_op(&op)), Ok(()));
     }
 
