@@ -10,6 +10,8 @@ use crate::boxes::{Part, Reader, blank_others, find, is_one_of};
 
 const MAX_HEADER_BYTES: u64 = 64 << 20;
 const MAX_BOXES: usize = 1_000_000;
+/// The type of the box `uuid` that tells a player the projection of a 360-degree video (Spherical Video V1).
+const SPHERICAL: [u8; 16] = 0xffcc_8263_f855_4a93_8814_587a_0252_1fdd_u128.to_be_bytes();
 
 /// A box at the top level of the file.
 struct TopBox {
@@ -39,6 +41,7 @@ pub fn is_movie(file: &mut (impl Read + Seek)) -> io::Result<bool> {
 /// If it cannot be read or written, or with `InvalidData` if its metadata cannot be removed.
 pub fn clean_movie(file: &mut (impl Read + Write + Seek)) -> io::Result<()> {
     let file_bytes = file.seek(SeekFrom::End(0))?;
+    let mut budget_bytes = file_bytes;
     for part in top_boxes(file)? {
         let Range { start, end } = part.content;
         if part.kind == *b"moov" {
@@ -47,6 +50,7 @@ pub fn clean_movie(file: &mut (impl Read + Write + Seek)) -> io::Result<()> {
             }
             let mut header = read(file, start..end)?;
             let samples = clean_header(&mut header, file_bytes).ok_or_else(malformed)?;
+            budget_bytes = spend(budget_bytes, &samples).ok_or_else(malformed)?;
             file.seek(SeekFrom::Start(start))?;
             file.write_all(&header)?;
             samples.into_iter().try_for_each(|it| zero(file, it))?;
@@ -119,9 +123,10 @@ pub(crate) fn clean_header(header: &mut [u8], file_bytes: u64) -> Option<Vec<Ran
     blank_others(header, &movie, "mvhd trak mvex iods pssh");
     // The fragments of such a file refer to every track.
     let is_fragmented = find(original, &movie, *b"mvex").is_some();
-    let mut samples = Vec::new();
+    let mut samples =
+        find(original, &movie, *b"gps ").map_or_else(Vec::new, |it| gps_blocks(it, file_bytes));
     for part in movie.iter().filter(|it| it.kind == *b"trak") {
-        let track = part.read(original).boxes()?;
+        let mut track = part.read(original).boxes()?;
         let media = find(original, &track, *b"mdia")?.boxes()?;
         let handler = find(original, &media, *b"hdlr")?.take(12)?;
         if !is_fragmented && matches!(&handler[8..], b"meta" | b"camm" | b"data") {
@@ -133,13 +138,29 @@ pub(crate) fn clean_header(header: &mut [u8], file_bytes: u64) -> Option<Vec<Ran
         }
         blank_times(header, find(original, &track, *b"tkhd")?)?;
         blank_times(header, find(original, &media, *b"mdhd")?)?;
+        track.retain(|it| {
+            it.kind != *b"uuid" || !original[it.content.clone()].starts_with(&SPHERICAL)
+        });
         blank_others(header, &track, "tkhd tref trgr edts tapt mdia senc");
         blank_others(header, &media, "mdhd hdlr elng minf");
     }
-    // Chunks that overlap must not make the blanking slow.
+    spend(file_bytes, &samples).map(|_| samples)
+}
+
+/// Returns what is left of the budget, if it covers the ranges. Ranges that overlap must not make the blanking slow.
+fn spend(budget_bytes: u64, ranges: &[Range<u64>]) -> Option<u64> {
     let shorten = |rest: u64, it: &Range<u64>| rest.checked_sub(it.end - it.start);
-    samples.iter().try_fold(file_bytes, shorten)?;
-    Some(samples)
+    ranges.iter().try_fold(budget_bytes, shorten)
+}
+
+/// A Novatek dashcam lists the offset and the size of each block with a position, after a version and a count.
+fn gps_blocks(mut index: Reader<'_>, file_bytes: u64) -> Vec<Range<u64>> {
+    let count = index.take(4).and_then(|_| index.long(4)).unwrap_or(0);
+    let block = |_| {
+        let (start, length) = (index.long(4)?, index.long(4)?);
+        Some(start.min(file_bytes)..(start + length).min(file_bytes))
+    };
+    (0..count).map_while(block).collect()
 }
 
 /// The header of a movie, a track or its media begins with the times of its creation and of its last change.
