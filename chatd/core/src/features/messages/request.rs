@@ -8,6 +8,7 @@ use chat_proto::{
     frame::{self, target::To},
     ids::{ClientId, ConversationId, GroupId, MsgId, UserId},
     limits::{CONVERSATIONS_A_REQUEST, Limits},
+    media::{Address, PATH},
 };
 use prost::Message as _;
 
@@ -37,7 +38,7 @@ pub(crate) struct CheckedSend {
 }
 
 pub(crate) fn check_send(
-    send: frame::Send,
+    mut send: frame::Send,
     identity: &Identity,
     limits: &Limits,
     vouching: &Vouching,
@@ -63,6 +64,14 @@ pub(crate) fn check_send(
         }
     };
     check::sent_content(&send)?;
+    // Receivers get the declaration, and no hook reads it, so only the addresses stay.
+    for url in send.declaration.iter_mut().flat_map(|it| &mut it.files) {
+        let address = Address::of_url(url).ok_or_else(|| {
+            let other = "`declaration.files` has the URLs of uploaded files, without their keys";
+            Refusal::new(Code::InvalidArgument, other)
+        })?;
+        *url = format!("{PATH}{address}");
+    }
     check::mentions(&send.mentions)?;
     check::msg_id("after", send.after)?;
     check::msg_id("replyTo", send.reply_to)?;

@@ -95,7 +95,7 @@ const EXEMPT: [(&str, &str); 5] = [
     ),
     (
         "they are ids and keys",
-        "op_id client_msg_id abandons blake3 salt KeyPackagesPut KeyPackage AttachmentKey MlsChange MlsCommit.commit MlsCommit.welcome",
+        "Declaration.files op_id client_msg_id abandons blake3 salt KeyPackagesPut KeyPackage AttachmentKey MlsChange MlsCommit.commit MlsCommit.welcome",
     ),
     (
         "the server cannot read them, and mutes and `post` apply",
@@ -357,4 +357,24 @@ fn a_profile_that_waits_for_the_hook_meets_a_mute() {
         Input::Host(ToSession::Verdict { req, verdict }),
     );
     assert_eq!(node.wait_error(bob.session, 101), Code::Muted);
+}
+
+#[test]
+fn a_declaration_names_only_files_and_never_their_keys() {
+    let Team {
+        mut node, ann, bob, ..
+    } = Team::new(false);
+    let url = format!("/v1/media/{:064x}", 7);
+    for (file, expected) in [
+        (url.clone(), Ok(())),
+        (format!("{url}#chatd-key=AAAA"), Err(Code::InvalidArgument)),
+        ("rude".into(), Err(Code::InvalidArgument)),
+    ] {
+        let (files, replaces) = (vec![file], 0);
+        let send = frame::Send {
+            declaration: Some(Box::new(frame::Declaration { files, replaces })),
+            ..send_to(&mut node, bob.id, "text")
+        };
+        assert_eq!(ann.write(&mut node, Body::Send(send)).map(drop), expected);
+    }
 }
