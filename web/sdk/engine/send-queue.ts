@@ -1,7 +1,7 @@
 /** Sends queued messages and operations in order per conversation, until each gets a final answer (R33, R37). */
 
 import { backoffMs } from "../backoff.js";
-import type { CipherLink, Confirmed, Requester } from "../cipher.js";
+import type { CipherLink, Confirmed } from "../cipher.js";
 import {
   ChatError,
   ErrorCode,
