@@ -223,7 +223,7 @@ pub(super) async fn delete_group(
     let map = caller.shards.map();
     let actor = context.actor(SERVER_NAME, &map);
     let is_keyed = caller.check_feature(Feature::KeyedDeletion).is_ok();
-    let mut key = Some(context.operation_id()?).filter(|_| is_keyed);
+    let mut key = is_keyed.then_some(context.operation_id()?);
     let mut is_first = true;
     loop {
         let next = GroupRead::Members {

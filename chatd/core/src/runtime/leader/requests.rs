@@ -152,6 +152,10 @@ impl<S: ShardStore> Leading<'_, S> {
             return self.wait_for_cut(from, settings.backup_begun, payload);
         }
         let (features, mut cx) = self.features(shared);
+        let watcher_of = |session| Watcher {
+            session,
+            shard: from,
+        };
         match payload {
             ShardPayload::AfterCut(number, payload) => {
                 self.after_cut(shared, from, number, *payload)
@@ -165,16 +169,13 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.stop_unless(taken);
             }
             ShardPayload::SplitReport(report) => {
-                self.leader
-                    .split
-                    .coordinator()
-                    .shard_reported(shared.now.mono_ms, from, report)
+                let coordinator = self.leader.split.coordinator();
+                coordinator.shard_reported(shared.now.mono_ms, from, report);
             }
-            ShardPayload::ReplicaReady { attempt, replica } => self
-                .leader
-                .split
-                .coordinator()
-                .replica_reported(shared.now.mono_ms, from, attempt, replica),
+            ShardPayload::ReplicaReady { attempt, replica } => {
+                let coordinator = self.leader.split.coordinator();
+                coordinator.replica_reported(shared.now.mono_ms, from, attempt, replica);
+            }
             ShardPayload::ReplicaCapacity(capacity) => {
                 let coordinator = self.leader.split.coordinator();
                 coordinator.capacity_reported(shared.now.mono_ms, from, capacity);
@@ -207,21 +208,14 @@ impl<S: ShardStore> Leading<'_, S> {
             ShardPayload::Marks(marks) => self.marks_arrive(shared, marks),
             ShardPayload::MarksApplied(marks) => self.marks_confirmed(shared, marks),
             ShardPayload::Watch { watcher, users } => {
-                let watcher = Watcher {
-                    session: watcher,
-                    shard: from,
-                };
                 let recalled = features.presence.recall(cx.store, &users);
-                let sent = features.presence.watch(cx.now, watcher, users);
+                let sent = features.presence.watch(cx.now, watcher_of(watcher), users);
                 cx.send_all_to_shards(sent);
                 self.stop_unless(recalled);
             }
             ShardPayload::WatchAlso { watcher, user } => {
-                let watcher = Watcher {
-                    session: watcher,
-                    shard: from,
-                };
                 let recalled = features.presence.recall(cx.store, &[user]);
+                let watcher = watcher_of(watcher);
                 let sent = features.presence.watch_also(cx.now, watcher, user);
                 cx.send_all_to_shards(sent);
                 self.stop_unless(recalled);
