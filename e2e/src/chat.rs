@@ -105,8 +105,8 @@ impl Chat {
     }
 
     /// Sets the annotation that the message of a condition asks for.
-    pub(crate) fn confirm(&self, kind: &str) -> Result<()> {
-        let message = message(&self.observed()?, kind, true)?;
+    pub(crate) fn confirm(&self, kind: &str, status: bool) -> Result<()> {
+        let message = message(&self.observed()?, kind, status)?;
         let annotation = message.split(' ').find(|it| it.contains('='));
         let line = format!(
             "annotate {} {}",

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{
     backup::seconds,
     cluster::Cluster,
-    crd::{BackupRetention, ReclaimPolicy},
+    crd::{BackupRetention, ReclaimPolicy, ReconcileMode},
     object::{BACKUP_RETENTION, annotation, hash},
     observed::Observed,
     validate::Finding,
@@ -27,7 +27,9 @@ fn missing(cluster: &Cluster, key: &str) -> Option<String> {
 
 /// Replaces an unconfirmed `Delete` by `Retain`, and returns the note about it.
 pub(crate) fn keep_volumes(cluster: &mut Cluster) -> Option<String> {
-    let command = missing(cluster, "chat.dev/confirm-delete").filter(|_| cluster.owns_data())?;
+    // A paused operator changes no owner reference, and so can promise nothing.
+    let applies = cluster.owns_data() && cluster.spec.reconcile != ReconcileMode::Paused;
+    let command = missing(cluster, "chat.dev/confirm-delete").filter(|_| applies)?;
     cluster.spec.storage.reclaim.on_delete = ReclaimPolicy::Retain;
     Some(format!(
         "spec.storage.reclaim.onDelete is Delete, but the claims and keys outlive the ChatCluster until you run {command} to confirm."

@@ -23,6 +23,10 @@ use crate::{
 const FULL_RETRY_MS: u64 = 1_000;
 
 /// An output of the flusher or the merger.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "boxing would cost every delivery an allocation"
+)]
 pub enum FromFlusher {
     /// To the worker of this shard.
     Worker(ShardId, ToWorker),

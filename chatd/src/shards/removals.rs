@@ -199,10 +199,8 @@ impl Removal {
             Ok(Kind::Removed) => users().map(|it| member(it, false)).collect(),
             Ok(Kind::Added) => users().map(|it| member(it, true)).collect(),
             Ok(Kind::Created) if has_external_id => {
-                let members = users().chain([op.actor]).map(|it| member(it, true));
-                members
-                    .chain([Self::new(app, Subject::Group(group), true)])
-                    .collect()
+                let members = users().chain([op.actor]);
+                members.map(|it| member(it, true)).collect()
             }
             _ => Vec::new(),
         };
@@ -217,11 +215,11 @@ impl Removal {
             Call::ApiKey(change) if change.delete => {
                 Self::new("", Subject::ApiKey(change.key.id), false)
             }
-            Call::Webhook(change) => {
+            Call::Webhook(change) if change.delete => {
                 let subject = Subject::Webhook(change.endpoint.name.clone());
                 Self {
-                    endpoints: Vec::from_iter(change.delete.then_some(change.endpoint.id)),
-                    ..Self::new(&change.endpoint.app, subject, !change.delete)
+                    endpoints: vec![change.endpoint.id],
+                    ..Self::new(&change.endpoint.app, subject, false)
                 }
             }
             Call::Policy(change) => {

@@ -145,16 +145,13 @@ fn open(sealed: &[u8], secrets: &AttachmentKey) -> Result<Vec<u8>, Error> {
 
 impl Device {
     /// Encrypts and uploads a file, and returns the message to send. `about` has its name, type and caption,
-    /// which the server does not learn. Retention counts the file's age from this upload, so upload it anew for
-    /// each message.
+    /// which the server does not learn. The file ends with the last message that has it.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a file over [`ATTACHMENT_BYTES`], or [`Error::Media`].
     pub async fn upload(&self, file: &[u8], about: MediaReference) -> Result<Plaintext, Error> {
         let (sealed, secrets) = seal(file)?;
-        // The group is not known yet, so the file ends only when its message expires.
         let upload = Upload::bytes(sealed, "application/octet-stream");
-        let upload = internal::for_conversation(upload, self.client().user().0);
         let mut plaintext = Plaintext::new(Content::Media(MediaReference {
             url: self.client().upload(upload).await?.url,
             size_bytes: file.len() as u64,

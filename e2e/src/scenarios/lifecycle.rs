@@ -52,7 +52,7 @@ pub(super) fn two_clusters(harness: &mut Harness) -> Result<()> {
         single.rollout_restart()?;
         single.wait_rolled(&single_pod)?;
         clients.finish()?;
-        single.confirm("FieldsIgnored")?;
+        single.confirm("FieldsIgnored", true)?;
         single.wait_for("FieldsIgnored", false, "")?;
         single.delete()?;
         eventually("the claim to be deleted with its cluster", || {

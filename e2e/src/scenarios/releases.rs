@@ -149,7 +149,10 @@ pub(super) fn lost_namespace(harness: &mut Harness) -> Result<()> {
     delete_namespace(&chat)?;
 
     values["bootstrap"] = json!({});
-    create(harness, &values)?.wait_for("ForeignBackups", true, "other clusters")
+    let chat = create(harness, &values)?;
+    chat.wait_for("Progressing", false, "confirm-empty-start")?;
+    chat.confirm("Progressing", false)?;
+    chat.wait_for("ForeignBackups", true, "other clusters")
 }
 
 /// The values of the manual for media files, backups and a restore, and their bucket.

@@ -49,7 +49,14 @@ pub fn clean_movie(file: &mut (impl Read + Write + Seek)) -> io::Result<()> {
                 return Err(malformed());
             }
             let mut header = read(file, start..end)?;
-            let samples = clean_header(&mut header, file_bytes).ok_or_else(malformed)?;
+            let blocks = gps_blocks(&header, file_bytes).unwrap_or_default();
+            let mut samples = clean_header(&mut header, file_bytes).ok_or_else(malformed)?;
+            // A tool that has moved the samples leaves the index pointing into them.
+            for block in blocks {
+                if read(file, block.start + 4..block.start + 12)? == b"freeGPS " {
+                    samples.push(block);
+                }
+            }
             budget_bytes = spend(budget_bytes, &samples).ok_or_else(malformed)?;
             file.seek(SeekFrom::Start(start))?;
             file.write_all(&header)?;
@@ -123,8 +130,7 @@ pub(crate) fn clean_header(header: &mut [u8], file_bytes: u64) -> Option<Vec<Ran
     blank_others(header, &movie, "mvhd trak mvex iods pssh");
     // The fragments of such a file refer to every track.
     let is_fragmented = find(original, &movie, *b"mvex").is_some();
-    let mut samples =
-        find(original, &movie, *b"gps ").map_or_else(Vec::new, |it| gps_blocks(it, file_bytes));
+    let mut samples = Vec::new();
     for part in movie.iter().filter(|it| it.kind == *b"trak") {
         let mut track = part.read(original).boxes()?;
         let media = find(original, &track, *b"mdia")?.boxes()?;
@@ -154,13 +160,14 @@ fn spend(budget_bytes: u64, ranges: &[Range<u64>]) -> Option<u64> {
 }
 
 /// A Novatek dashcam lists the offset and the size of each block with a position, after a version and a count.
-fn gps_blocks(mut index: Reader<'_>, file_bytes: u64) -> Vec<Range<u64>> {
-    let count = index.take(4).and_then(|_| index.long(4)).unwrap_or(0);
+fn gps_blocks(header: &[u8], file_bytes: u64) -> Option<Vec<Range<u64>>> {
+    let mut index = find(header, &Reader::new(header).boxes()?, *b"gps ")?;
+    let count = index.take(4).and_then(|_| index.long(4))?;
     let block = |_| {
         let (start, length) = (index.long(4)?, index.long(4)?);
         Some(start.min(file_bytes)..(start + length).min(file_bytes))
     };
-    (0..count).map_while(block).collect()
+    Some((0..count).map_while(block).collect())
 }
 
 /// The header of a movie, a track or its media begins with the times of its creation and of its last change.

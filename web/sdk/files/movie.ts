@@ -31,7 +31,12 @@ export async function cleanMovie(file: Blob): Promise<Blob> {
     if (isOneOf(kind, "moov")) {
       if (end - content > MAX_HEADER_BYTES) throw new RangeError();
       const header = await read(file, content, end);
+      const movie = new Reader(header).boxes();
+      const blocks = has(movie, "gps ") ? gpsBlocks(find(movie, "gps "), file.size) : [];
       const samples = cleanHeader(header, file.size);
+      // A tool that has moved the samples leaves the index pointing into them.
+      for (const block of blocks)
+        if ((await file.slice(block[0] + 4, block[0] + 12).text()) === "freeGPS ") samples.push(block);
       budgetBytes = spend(budgetBytes, samples);
       for (const it of samples) edits.push(it);
       edits.push([content, end, header]);
@@ -80,7 +85,7 @@ async function topBoxes(file: Blob): Promise<TopBox[]> {
 export function cleanHeader(header: Bytes, fileBytes: number): Edit[] {
   const movie = new Reader(header).boxes();
   blankTimes(find(movie, "mvhd"));
-  const samples = has(movie, "gps ") ? gpsBlocks(find(movie, "gps "), fileBytes) : [];
+  const samples: Edit[] = [];
   blankOthers(movie, "mvhd,trak,mvex,iods,pssh");
   // The fragments of such a file refer to every track.
   const isFragmented = has(movie, "mvex");

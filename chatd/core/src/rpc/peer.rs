@@ -40,6 +40,10 @@ const SHARED_BYTES: usize = 1024;
 
 /// A message from one node to another. It may be lost when the link breaks, which both ends notice.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "boxing would cost every delivery an allocation"
+)]
 pub enum ToNode {
     /// A Raft message between replicas of a shard.
     Replica(ShardId, Box<PeerMessage>),

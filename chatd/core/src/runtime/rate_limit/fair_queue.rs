@@ -243,10 +243,6 @@ impl FairQueue {
 
 /// The fair queue's decision about a request.
 #[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "boxing would cost every request an allocation"
-)]
 pub(crate) enum Admitted {
     /// The request is served now.
     Now(ToShard),

@@ -35,7 +35,6 @@ pub(crate) struct ReadIndex {
 
 impl ReadIndex {
     /// Adds a read, or gives it back if too many wait.
-    #[expect(clippy::result_large_err, reason = "it comes back by value")]
     pub(crate) fn push(&mut self, read: Request) -> Result<(), Request> {
         let waiting = self.rounds.iter().map(|round| round.reads.len());
         if self.next.len() + waiting.sum::<usize>() >= MAX_WAITING {

@@ -238,7 +238,7 @@ fn a_restore_repeats_the_removals_that_were_not_undone_unless_it_is_told_not_to(
     };
     let [kept, deleted] = ["kept", "deleted"].map(new_group);
     let webhook = json!({"url": "http://127.0.0.1:1/", "events": ["message.created"]});
-    api.put("/webhooks/old", webhook);
+    api.put("/webhooks/old", webhook.clone());
     let sent = api.post("/messages", message("ann", "bob", "regretted"));
     let mut ann = User::connect(&old, "ann", 1);
     drop(User::connect(&old, "bob", 7));
@@ -250,6 +250,8 @@ fn a_restore_repeats_the_removals_that_were_not_undone_unless_it_is_told_not_to(
     let revoke = format!("/v1/api-keys/{}", text(&key["id"]));
     assert_eq!(admin(&old, "DELETE", &revoke, &Value::Null).0, 200);
     delete("/webhooks/old");
+    // A new webhook of that name does not bring the deleted one back.
+    api.put("/webhooks/old", webhook);
     delete(&format!("/groups/{deleted}"));
     delete("/users/bob/devices/7");
     delete(&format!("{history}/{}", text(&sent["id"])));

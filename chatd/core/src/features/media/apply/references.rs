@@ -38,10 +38,10 @@ pub(crate) fn count(
             file.references =
                 (file.references).saturating_add_signed(if is_added { 1 } else { -1 });
             match change {
-                // Only a reference in a declared group replaces that declaration, which may stand for a message without one.
+                // Only a reference in the declared group replaces a declaration, which may stand for a message without one.
                 ReferenceChange::AddedByUploader
                     if file.is_counted
-                        && (file.group == 0
+                        && (file.used_ms == 0
                             || GroupId(file.group).key().0 == entry.referrer.home) =>
                 {
                     (file.used_ms, file.group) = (ENDED_MS, 0);
