@@ -322,10 +322,14 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Whether the cursor that a device claims is from another history. If so, the leader remembers it.
     fn note_lost_cursor(&mut self, attach: &Attach, acked: u64, head: u64, seen_ms: u64) -> bool {
-        let (user, claimed) = (
-            attach.identity.user,
-            attach.resume.map_or(0, |it| it.inbox_seq),
-        );
+        let generation = self.state.generation();
+        // A cursor of another generation gets GAP anyway, and its next one may have the same number.
+        let resume = attach
+            .resume
+            .filter(|it| [0, generation].contains(&it.generation));
+        let (user, Some(claimed)) = (attach.identity.user, resume.map(|it| it.inbox_seq)) else {
+            return false;
+        };
         let is_new = claimed > head || self.was_never_sent(user, acked, claimed, seen_ms);
         let lost = &mut self.leader.sessions.lost_cursors;
         let is_lost = lost.remove(&(user, attach.device)) == Some(claimed) || is_new;
