@@ -27,6 +27,7 @@ mod process;
 pub mod recovery;
 mod removal_list;
 mod restore;
+mod retry;
 mod role;
 mod shard_startup;
 mod snapshot;

@@ -33,15 +33,6 @@ use crate::{
     validate::{self, Finding},
 };
 
-/// The kinds of objects that exist only while the spec asks for them.
-const OPTIONAL_KINDS: [Kind; 5] = [
-    Kind::Service,
-    Kind::Ingress,
-    Kind::HTTPRoute,
-    Kind::NetworkPolicy,
-    Kind::Certificate,
-];
-
 /// `credentials` are the Secrets and the key set as they should be. Actions are carried out in
 /// order. The first failure ends the reconciliation, unless the action is a backup or a promotion, or
 /// [`Action::is_exposure`] holds.
@@ -277,7 +268,7 @@ fn remove_unused(cluster: &Cluster, observed: &Observed, network: &[Object]) -> 
                 && !configs.contains(&name)
         }
         _ => {
-            OPTIONAL_KINDS.contains(&kind)
+            exposure::OPTIONAL_KINDS.contains(&kind)
                 && !network.iter().any(|it| it.kind == kind && it.name == name)
         }
     };

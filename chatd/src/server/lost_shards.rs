@@ -6,7 +6,7 @@ use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::permissions::{PolicyChange, home_of};
 
-use super::role::POLL;
+use super::retry::POLL;
 use crate::peer::Membership;
 use crate::settings::Loss;
 use crate::shards::caller::Caller;

@@ -225,7 +225,7 @@ async fn repeat_from(
     let backup_ms = if let Some(id) = backup {
         time_of_id(id)
     } else {
-        let jobs = super::role::until_answered(|| backup_jobs::read(caller)).await;
+        let jobs = super::retry::until_answered(|| backup_jobs::read(caller)).await;
         if read_ms == 0 && !repository.has_removals_since(&jobs).await? {
             failures.push(
                 "All removals between this disk's last write and the oldest backup: `backup.url` has no list of them."

@@ -14,7 +14,7 @@ use chatd_core::schema::settings::Bootstrap;
 use serde::{Deserialize, Serialize};
 
 use super::data::Data;
-use super::{cluster, erasure_list, lost_shards, removal_list, role, upgrade_check};
+use super::{cluster, erasure_list, lost_shards, removal_list, retry, role, upgrade_check};
 use crate::base::clock;
 use crate::object_storage::backup::download::{Download, MISSING_MEDIA};
 use crate::object_storage::backup::media::rows::Rows;
@@ -326,7 +326,7 @@ pub(super) async fn finish(
         progress.backup
     );
     // A node that has finished earlier may already serve requests that undo some of them.
-    if role::until_answered(|| backup_jobs::read(caller))
+    if retry::until_answered(|| backup_jobs::read(caller))
         .await
         .provenance
         .is_none_or(|it| it.backup.as_ref() != Some(&progress.backup))
@@ -336,10 +336,10 @@ pub(super) async fn finish(
     }
     removal_list::note_repeated(data.folder(), began_ms)?;
     let skipped = erasure_list::reapply(&repository, progress.origin, caller).await?;
-    while !role::until_answered(|| lost_shards::copy_permissions(&source.accepted_loss, caller))
+    while !retry::until_answered(|| lost_shards::copy_permissions(&source.accepted_loss, caller))
         .await
     {
-        tokio::time::sleep(role::POLL).await;
+        tokio::time::sleep(retry::POLL).await;
     }
     role::after_backup(skipped, settings, ownership, caller).await?;
     let mut gaps = vec![MISSING_MEDIA, UNREPEATED];

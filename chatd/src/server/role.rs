@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
-use chat_proto::error::Refusal;
 use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
@@ -11,6 +10,7 @@ use chatd_core::schema::command::backup::{BackupStep, EndBackupJob, Provenance, 
 use futures_util::future::OptionFuture;
 use tokio::time::sleep;
 
+use super::retry::{POLL, until_answered};
 use super::{erasure_list, removal_list};
 use crate::object_storage::backup::download::Download;
 use crate::object_storage::backup::media::rows::Rows;
@@ -26,24 +26,11 @@ use crate::shards::caller::{Caller, unexpected};
 use crate::shards::erasures;
 use crate::telemetry::metrics::Metrics;
 
-pub(super) const POLL: Duration = Duration::from_millis(500);
 /// The pause after a location has failed, and while the owner has nothing to do.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// The row in shard 0 has room for so many beside the receivers.
 const MAX_RECORDED_SHARDS: usize = 1_024;
-
-pub(super) async fn until_answered<T, F: Future<Output = Result<T, Refusal>>>(
-    call: impl Fn() -> F,
-) -> T {
-    loop {
-        match call().await {
-            Ok(answer) => return answer,
-            Err(refusal) => tracing::info!(%refusal, "the restore waits for a leader"),
-        }
-        sleep(POLL).await;
-    }
-}
 
 /// Adds the source's receivers and the accepted loss to a decision, and proposes it to shard 0.
 async fn record(

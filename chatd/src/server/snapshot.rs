@@ -14,7 +14,7 @@ use logstore::{loss, storage::disk::Disk};
 use tokio::time::sleep;
 
 use super::data::Data;
-use super::{erasure_list, removal_list, role};
+use super::{erasure_list, removal_list, retry, role};
 use crate::base::clock;
 use crate::object_storage::backup_jobs;
 use crate::object_storage::destination::Destination;
@@ -155,7 +155,7 @@ pub(super) async fn decide_role(
         let mut mode = Some(settings.restore.mode);
         if is_repaired {
             // A repaired copy stays one, and a repaired owner without leases has no source to wait for.
-            let standing = role::until_answered(|| ownership.refresh(caller));
+            let standing = retry::until_answered(|| ownership.refresh(caller));
             let has_leases = ownership.own_locations().next().is_some()
                 && caller.check_feature(Feature::Backups).is_ok();
             let is_owner = has_leases && !standing.await.provenance.role().acts_as_copy();

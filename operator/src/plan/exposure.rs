@@ -1,12 +1,21 @@
 //! What waits while Kubernetes refuses an object through which clients reach the pods.
 
-use super::{Action, OPTIONAL_KINDS};
+use super::action::Action;
 use crate::{
     build::pods,
     cluster::Cluster,
     object::{Kind, REVISION},
     observed::Observed,
 };
+
+/// The kinds of objects that exist only while the spec asks for them.
+pub(super) const OPTIONAL_KINDS: [Kind; 5] = [
+    Kind::Service,
+    Kind::Ingress,
+    Kind::HTTPRoute,
+    Kind::NetworkPolicy,
+    Kind::Certificate,
+];
 
 impl Action {
     /// Whether it applies such an object. The nodes need none, so its refusal ends no reconciliation.
