@@ -2,11 +2,12 @@
 
 import type { ReactNode } from "react";
 import { createRoot } from "react-dom/client";
+import { isRevoked } from "../sdk/errors.js";
 import { browserStorage, ChatClient, ErrorCode } from "../sdk/index.js";
 import { readToken } from "../sdk/token.js";
 import { ClientProvider } from "../sdk/ui.js";
 import { Frame } from "../sdk/ui/components/root.js";
-import { explain, isRevoked } from "../sdk/ui/problems.js";
+import { explain } from "../sdk/ui/problems.js";
 import { translator } from "../sdk/ui/texts.js";
 import { currentToken, deviceName, forget, remember, signOutOfTab, takeLink } from "./credentials.js";
 import { currentSubscription } from "./notifications.js";
@@ -58,7 +59,9 @@ function start(isDev: boolean, problem?: string): void {
     if (isFinal) forget(token, { allOfUser: true });
     if (client.me && !isSameUser) signOutOfTab();
     if (isFinal) void currentSubscription().then((subscription) => subscription?.unsubscribe());
-    void (error && isFinal ? client.signOut() : client.close()).finally(() => start(isDev, error && explain(t, error)));
+    void (error && isFinal ? client.signOut({ discard: true }) : client.close()).finally(() =>
+      start(isDev, error && explain(t, error)),
+    );
   });
   leave = () => (stop(), client.close());
   const alert = problem && t("page.badLink");

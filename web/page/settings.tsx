@@ -1,6 +1,7 @@
 /** The settings that only the web chat has: notifications, and signing out. */
 
 import { useEffect, useState, type ReactElement } from "react";
+import { ErrorCode, type ChatError } from "../sdk/index.js";
 import { Switch, useWork, type Work } from "../sdk/ui/dialogs/dialog.js";
 import { useModel } from "../sdk/ui/model.js";
 import { useTexts } from "../sdk/ui/texts.js";
@@ -19,11 +20,13 @@ export function PageSettings({ isDev }: { isDev: boolean }): ReactElement {
       (model.list.hasMore || model.list.items.some((it) => it.encrypted)) && t("page.loseEncrypted"),
       !isDev && t("page.needToken"),
     ].filter((it) => it !== false);
-    if (
-      losses.length === 0 ||
-      (await model.confirm({ title: t("page.signOutQuestion"), losses, action: t("page.signOut") }))
-    )
-      await client.signOut();
+    const confirm = (losses: string[]): Promise<boolean> =>
+      model.confirm({ title: t("page.signOutQuestion"), losses, action: t("page.signOut") });
+    if (losses.length > 0 && !(await confirm(losses))) return;
+    await client.signOut().catch(async (error: ChatError) => {
+      if (error.code !== ErrorCode.UNARCHIVED) throw error;
+      if (await confirm([t("page.loseUnarchived")])) await client.signOut({ discard: true });
+    });
   };
   return (
     <>

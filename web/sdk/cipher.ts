@@ -52,8 +52,6 @@ export interface Cipher {
   send(group: bigint, item: Queued): Promise<Confirmed>;
   /** Gets each change of the user's own marks. It reports its errors itself. */
   marked?(receipt: Receipt): Promise<void>;
-  /** Updates the recovery archive before a sign-out. It reports its errors itself. */
-  leaving?(isOnline: boolean): Promise<void>;
   /** Resolves when the cipher has written its last record. */
   stop(): Promise<void>;
 }
@@ -114,10 +112,6 @@ export class CipherLink {
 
   async marked(receipt: Receipt): Promise<void> {
     await (await this.#loaded())?.marked?.(receipt);
-  }
-
-  async leaving(isOnline: boolean): Promise<void> {
-    await (await this.#loaded())?.leaving?.(isOnline);
   }
 
   async stop(): Promise<void> {

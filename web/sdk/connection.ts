@@ -1,14 +1,15 @@
 /** The base of a client: its status, its requests and queue as promises, and the engine's updates as typed events. */
 
 import type { CipherCall } from "./cipher.js";
+import type { Answers, Call } from "./cipher/calls.js";
 import { toEntry, toMember, toOperation } from "./convert.js";
 import { Emitter } from "./emitter.js";
 import type { Command, EngineState, Interests, Revision, Update } from "./engine/messages.js";
 import { ARCHIVE_TIMEOUT_MS, SIGN_OUT_TIMEOUT_MS } from "./engine/sign-out.js";
-import { ChatError, ErrorCode, refuse, storageFailure, type Failure } from "./errors.js";
+import { ChatError, ErrorCode, isRevoked, refuse, storageFailure, type Failure } from "./errors.js";
 import { decode, encode, expect, type Body, type BodyInit, type Kind, type ValueOf } from "./frames.js";
 import { PresenceState, type AccountDataPage, type Event } from "./gen/chat_pb.js";
-import { hex, uuidV7 } from "./ids.js";
+import { hex, randomId, uuidV7 } from "./ids.js";
 import { toSettings, type ChatOptions, type Settings } from "./options.js";
 import { toPending, toPendingOperation } from "./pending.js";
 import { SharedRecords } from "./shared-records.js";
@@ -22,6 +23,7 @@ import {
   readQueue,
   readUploads,
   recordKey,
+  RECOVERY_KEY,
   uploadKey,
   VAULT_PREFIX,
 } from "./storage/records.js";
@@ -209,23 +211,25 @@ export abstract class Connection extends Emitter<ChatEvents> {
   /**
    * Revokes the device, ends the client in all tabs, and erases its storage with the unsent messages. The next start is
    * a new device. If the server cannot be reached, that device revokes this one.
+   *
+   * With a recovery key it first updates the archive. If that fails, it rejects with UNARCHIVED and changes nothing.
+   * `discard` skips the update, which loses the encrypted messages that the archive lacks.
    */
-  async signOut(): Promise<void> {
+  async signOut({ discard = false } = {}): Promise<void> {
     if (!this.#isOpen) await this.#stored;
     // The next status tells whether the storage is another user's.
     if (!this.#isOpen && !this.#closed) await this.#nextStatus(({ status }) => status !== "connecting");
+    const { storage } = this.#settings;
+    if (!discard && !this.#isStranger && (await storage.load()).has(RECOVERY_KEY)) await this.#archive();
     if (!this.#closed) {
       this.#isSigningOut = true;
-      // With encryption, the engine may connect, update the recovery archive and revoke the device, each within its limit.
-      const extraMs = this.#settings.encryption ? ARCHIVE_TIMEOUT_MS + SIGN_OUT_TIMEOUT_MS : 0;
-      const closed = this.#nextStatus(({ status }) => status === "closed", extraMs);
+      const closed = this.#nextStatus(({ status }) => status === "closed");
       this.command({ type: "signOut" });
       await closed;
     }
     this.#link.publish({ type: "state", state: { status: "closed" } });
     await this.#closed;
     if (this.#isStranger) return;
-    const { storage } = this.#settings;
     const erase = async (): Promise<void> => {
       const stored = await storage.load();
       for (const key of stored.keys()) await storage.delete(key);
@@ -236,6 +240,26 @@ export abstract class Connection extends Emitter<ChatEvents> {
     const locks = (globalThis.navigator as Partial<Navigator> | undefined)?.locks;
     await (locks && storage.sharedName !== undefined ? locks.request(storage.sharedName, erase) : erase());
     await storage.release?.();
+  }
+
+  /** Updates the recovery archive before a sign-out. A revoked device cannot do that, and must keep nothing. */
+  async #archive(): Promise<void> {
+    try {
+      if (this.status !== "online" && !this.#closed) {
+        this.reconnect();
+        await this.#nextStatus(({ status }) => status === "online" || status === "closed");
+      }
+      this.#refuseIfClosed();
+      if (this.status !== "online") throw this.error ?? new Error("the server did not answer");
+      const value: Call = { type: "recovery", id: randomId(), job: { step: "backUpLast" } };
+      const answer = await this.call({ case: "cipher", value }, ARCHIVE_TIMEOUT_MS);
+      const { failure } = answer.value as Answers["recovery"];
+      if (failure) throw new ChatError(failure);
+    } catch (error) {
+      if (isRevoked(this.#state.error)) return;
+      const remedy = "try again, or pass { discard: true } to lose the encrypted messages that it lacks";
+      refuse(ErrorCode.UNARCHIVED, `the recovery archive cannot be updated (${(error as Error).message}): ${remedy}`);
+    }
   }
 
   /** Resolves when the subclass has written its last record. */
@@ -269,9 +293,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
   }
 
   /** @internal Sends a request to the server or to the cipher, and resolves with its answer. */
-  async call(body: BodyInit | CipherCall): Promise<Body | CipherCall> {
-    const deadline = Date.now() + this.#settings.requestTimeoutMs;
-    return (await this.#ask((id) => ({ type: "request", id, body, deadline }))) as Body | CipherCall;
+  async call(body: BodyInit | CipherCall, timeoutMs = this.#settings.requestTimeoutMs): Promise<Body | CipherCall> {
+    const deadline = Date.now() + timeoutMs;
+    return (await this.#ask((id) => ({ type: "request", id, body, deadline }), timeoutMs)) as Body | CipherCall;
   }
 
   /** Edits a queued message, or without `change` cancels it. */
@@ -280,12 +304,14 @@ export abstract class Connection extends Emitter<ChatEvents> {
   }
 
   /** Resolves with the engine's answer to a command, which is repeated if another tab takes over. */
-  async #ask(toCommand: (id: string) => Command): Promise<Body | CipherCall | undefined> {
+  async #ask(
+    toCommand: (id: string) => Command,
+    timeoutMs = this.#settings.requestTimeoutMs,
+  ): Promise<Body | CipherCall | undefined> {
     this.#refuseIfClosed();
     const id = `${this.#link.tab} ${++this.#lastRequest}`;
-    const timeoutMs = this.#settings.requestTimeoutMs;
     const command = toCommand(id);
-    const timer = setTimeout(() => this.#requests.get(id)?.reject(this.#timeout()), timeoutMs);
+    const timer = setTimeout(() => this.#requests.get(id)?.reject(this.#timeout(timeoutMs)), timeoutMs);
     try {
       return await new Promise<Body | CipherCall | undefined>((resolve, reject) => {
         this.#requests.set(id, { resolve, reject, command });
@@ -354,9 +380,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
   }
 
   /** Waits for such a status, but no longer than signing out may take. */
-  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean, extraMs = 0): Promise<void> {
+  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean): Promise<void> {
     return new Promise((resolve) => {
-      const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS + extraMs);
+      const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS);
       this.on("status", (event) => isWanted(event) && (clearTimeout(timer), resolve()));
     });
   }
@@ -522,9 +548,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (this.#closed) throw new ChatError(this.#state.error ?? CLOSED);
   }
 
-  #timeout(): ChatError {
+  #timeout(timeoutMs = this.#settings.requestTimeoutMs): ChatError {
     const cause = this.#state.error?.message ?? "the server did not answer";
-    const message = `timed out after ${this.#settings.requestTimeoutMs} ms: ${cause}`;
+    const message = `timed out after ${timeoutMs} ms: ${cause}`;
     return new ChatError({ code: ErrorCode.TIMEOUT, message, retryable: true });
   }
 }

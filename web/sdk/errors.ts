@@ -46,6 +46,7 @@ export const ErrorCode = {
   UNDECRYPTABLE: 906,
   CANCELLED: 907,
   LOST: 908,
+  UNARCHIVED: 909,
 } as const;
 
 /** An error as plain data, which can be passed between tabs. */
@@ -107,6 +108,11 @@ export function storageFailure(error: unknown): Failure {
 /** Whether a message has failed before it entered the queue, so that nothing else holds its text. */
 export function wasNotQueued(error: unknown): boolean {
   return error instanceof ChatError && (error.code === ErrorCode.STORAGE || error.code === ErrorCode.QUEUE_FULL);
+}
+
+/** Whether the server has revoked the device or its token, or has erased its user. BAD_TOKEN has other causes too. */
+export function isRevoked(error: Failure | undefined): boolean {
+  return error?.code === ErrorCode.BAD_TOKEN && /revoked|was erased/.test(error.message);
 }
 
 /** An import on demand is tried this often. A deployment may have removed its file. */

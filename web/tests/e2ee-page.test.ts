@@ -5,7 +5,9 @@ import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { after, afterEach, test } from "node:test";
 import type { Page } from "playwright-core";
-import { createEncryptedGroup, encryptionStatus } from "../sdk/e2ee.js";
+import { createEncryptedGroup, createRecoveryKey, encryptionStatus } from "../sdk/e2ee.js";
+import { memoryStorage } from "../sdk/node.js";
+import { RECOVERY_KEY } from "../sdk/storage/records.js";
 import { act, Browsers, button, message, say, shows, withoutChromium } from "./support/browser.js";
 import { device, filesWith, joins, reads } from "./support/encrypted.js";
 import { Server } from "./support/server.js";
@@ -21,6 +23,21 @@ async function safetyNumber(page: Page): Promise<string | null> {
   const number = await page.locator(".safety-number").textContent();
   await button(page, "Close").click();
   return number;
+}
+
+/** Writes a record into the storage of the page's client. */
+function putRecord(page: Page, key: string, value: string): Promise<void> {
+  return page.evaluate(
+    async ([key, value]) => {
+      const request = indexedDB.open((await indexedDB.databases())[0]?.name ?? "");
+      await new Promise((resolve) => (request.onsuccess = resolve));
+      const name = request.result.objectStoreNames[0] ?? "";
+      const transaction = request.result.transaction(name, "readwrite");
+      transaction.objectStore(name).put(value, key);
+      await new Promise((resolve) => (transaction.oncomplete = resolve));
+    },
+    [key, value],
+  );
 }
 
 test(
@@ -106,3 +123,26 @@ test(
     assert.ok(queries > 0);
   },
 );
+
+test("a sign-out asks before it erases messages that the archive lacks", { skip: withoutChromium }, async () => {
+  const page = await browsers.open(server, "eve");
+  // The page has no dialog that creates a recovery key, so it gets the record from a device that has.
+  const storage = memoryStorage();
+  const phone = await device(server, "eve", { storage });
+  await createRecoveryKey(phone);
+  await putRecord(page, RECOVERY_KEY, (await storage.load()).get(RECOVERY_KEY) ?? assert.fail());
+  await page.route("**/v1/media/**", (route) => route.fulfill({ status: 403 }));
+  const { id } = await createEncryptedGroup(phone, "Notes");
+  await phone.send(id, "the only copy");
+  await page.getByRole("link", { name: /the only copy/ }).waitFor();
+  await button(page, "Settings").click();
+  const question = page.getByRole("alertdialog");
+  for (const answer of ["Cancel", "Sign out"]) {
+    assert.equal((await phone.devices()).length, 2);
+    await button(page, "Sign out").click();
+    await button(question, "Sign out").click();
+    await question.getByText("Your recovery archive could not be updated").waitFor();
+    await button(question, answer).click();
+  }
+  await eventually(async () => (await phone.devices()).length, 1);
+});

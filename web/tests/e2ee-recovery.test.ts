@@ -77,16 +77,18 @@ test("a sign-out archives the newest messages before it erases them", async () =
   assert.equal(await restoreHistory(await device(server, "sia"), key), 2);
 });
 
-test("a sign-out reports that it could not update the archive, also offline", async (t) => {
+test("a sign-out that cannot update the archive erases nothing, unless it may discard or the device is revoked", async (t) => {
   const own = await Server.start();
   t.after(() => own.stop());
-  const [refused, offline] = [await device(own, "sol"), await device(own, "sue")];
-  const signOut = async (client: ChatClient): Promise<void> => {
-    const errors = collect(client, "error");
-    await client.signOut();
-    assert.match(errors.at(-1)?.message ?? "", /the recovery archive may lack/);
+  const storages = [memoryStorage(), memoryStorage(), memoryStorage(), memoryStorage()] as const;
+  const open = async (name: string, at: number): Promise<ChatClient> => {
+    const client = await device(own, name, { storage: storages[at] });
+    return createRecoveryKey(client).then(() => client);
   };
-  for (const client of [refused, offline]) await createRecoveryKey(client);
+  const clients = await Promise.all([open("sol", 0), open("sue", 1), open("sim", 2), open("rev", 3)]);
+  const [refused, offline, closed, revoked] = clients;
+  const hasKeys = (): Promise<boolean[]> =>
+    Promise.all(storages.map(async (it) => [...(await it.load()).keys()].some((key) => key.startsWith("vault-"))));
   await own.permit({ upload: false });
   const { id } = await createEncryptedGroup(refused, "Notes");
   await eventually(async () => {
@@ -96,22 +98,37 @@ test("a sign-out reports that it could not update the archive, also offline", as
       () => true,
     );
   }, true);
-  await signOut(refused);
+  const unarchived = { code: ErrorCode.UNARCHIVED, message: /archive cannot be updated .*discard: true/ };
+  await assert.rejects(refused.signOut(), unarchived);
+  await refused.send(id, "still signed in");
+  await closed.close();
+  await assert.rejects(closed.signOut(), unarchived);
+
+  const other = await own.user("rev");
+  await other.revokeDevice((await other.devices()).find((it) => !it.current)?.id ?? assert.fail());
+  await eventually(() => revoked.status, "closed");
+  await revoked.signOut();
+
   await own.kill();
   await eventually(() => offline.status === "online", false);
-  await signOut(offline);
+  await assert.rejects(offline.signOut(), unarchived);
+  assert.deepEqual(await hasKeys(), [true, true, true, false]);
+  await own.restart();
+  await Promise.all([refused, offline, closed].map((it) => it.signOut({ discard: true })));
+  assert.deepEqual(await hasKeys(), [false, false, false, false]);
 });
 
-test("a sign-out whose last upload never succeeds reports that in time, and revokes the device", async (t) => {
-  const { old, id } = await archived("sid", ["early"]);
+test("a sign-out whose last upload never succeeds fails in time, and a later one loses nothing", async (t) => {
+  const { old, id, key } = await archived("sid", ["early"]);
   await peer.send(id, "late");
   await reads(old, id, ["early", "late"]);
-  const errors = collect(old, "error");
   // Only files travel over HTTP, so the session stays up.
-  t.mock.method(globalThis, "fetch", () => Promise.reject(new TypeError("fetch failed")));
+  const { mock } = t.mock.method(globalThis, "fetch", () => Promise.reject(new TypeError("fetch failed")));
+  await assert.rejects(old.signOut(), { code: ErrorCode.UNARCHIVED, message: /timed out after 15000 ms/ });
+  mock.restore();
+  await old.send(id, "last");
   await old.signOut();
-  assert.match(errors.at(-1)?.message ?? "", /may lack: the update has not finished in time/);
-  assert.equal((await (await device(server, "sid")).devices()).length, 1);
+  assert.equal(await restoreHistory(await device(server, "sid"), key), 3);
 });
 
 test("encryption needs a storage", () => {

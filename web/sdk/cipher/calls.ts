@@ -38,7 +38,8 @@ export type SearchFilter = Pick<Search, "query" | "conversation" | "sender" | "a
 export type RecoveryStatus = "off" | "needsKey" | "on";
 
 export type RecoveryJob =
-  { readonly step: "restore"; readonly key: Uint8Array } | { readonly step: "create" | "backUp" | "delete" };
+  | { readonly step: "restore"; readonly key: Uint8Array }
+  | { readonly step: "create" | "backUp" | "backUpLast" | "delete" };
 
 export type Call =
   | { readonly type: "recoveryStatus" }

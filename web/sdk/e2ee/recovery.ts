@@ -6,8 +6,7 @@
 
 import type { CipherHost } from "../cipher.js";
 import type { Answers, RecoveryJob, RecoveryStatus } from "../cipher/calls.js";
-import { fileId } from "../engine/files.js";
-import { ARCHIVE_TIMEOUT_MS } from "../engine/sign-out.js";
+import { fileId, ignoreFinal } from "../engine/files.js";
 import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
 import { expect } from "../frames.js";
 import { hex, max, randomId } from "../ids.js";
@@ -33,6 +32,8 @@ const KEPT_JOBS = 32;
 const MAX_INDEX_READS = 3;
 /** A file is replaced when this many downloads in a row have failed with a retryable error. */
 const MAX_FAILED_DOWNLOADS = 3;
+/** The last backup is repeated for the messages that arrive meanwhile. A busy group must not prevent a sign-out. */
+const MAX_LAST_BACKUPS = 3;
 /** Expiry causes no event, so a regular backup asks this often which messages have expired. */
 const EXPIRY_CHECK_INTERVAL_MS = 86_400_000;
 
@@ -119,6 +120,7 @@ export class Recovery {
       if (job.step === "restore") return { count: await this.#restore(job.key) };
       if (job.step === "create") return { key: await this.#create() };
       if (job.step === "delete") await this.#delete();
+      else if (job.step === "backUpLast") await this.#backUpLast();
       else if (!(await this.#backUp({ verifyFiles: true })))
         refuse(ErrorCode.NO_KEYS, "this device has no recovery key: create one, or restore the history with it");
       return {};
@@ -142,22 +144,15 @@ export class Recovery {
     if (!this.#isStopped) this.#timer = setTimeout(() => void this.#backUpRegularly(), BACKUP_INTERVAL_MS);
   }
 
-  /** Updates the archive before a sign-out erases the messages, and reports every failure. */
-  async backUpLast(isOnline: boolean): Promise<void> {
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    try {
-      if (!(await this.store.get(NAME))) return;
-      if (!isOnline) refuse(ErrorCode.DISCONNECTED, "the server cannot be reached");
-      const late = new Promise((resolve) => (timer = setTimeout(resolve, ARCHIVE_TIMEOUT_MS))).then(() =>
-        refuse(ErrorCode.TIMEOUT, "the update has not finished in time"),
-      );
-      await Promise.race([this.#mutex.run(() => this.#backUp({ verifyFiles: false })), late]);
-    } catch (error) {
-      const failure = toFailure(error, ErrorCode.UNSUPPORTED, "encryption has failed");
-      const message = `the sign-out erases encrypted messages that the recovery archive may lack: ${failure.message}`;
-      this.host.report({ ...failure, message });
-    } finally {
-      clearTimeout(timer);
+  /** Updates the archive before a sign-out erases the messages. */
+  async #backUpLast(): Promise<void> {
+    // A sent message can be archived only once its event is processed.
+    for (const id of await this.store.list("group-")) {
+      const group = await this.group(BigInt(id));
+      if (group.record.outgoing.length > 0) await group.catchUp().catch(ignoreFinal);
+    }
+    for (let count = 0; count < MAX_LAST_BACKUPS; count++) {
+      if (!(await this.#backUp({ verifyFiles: false })) || this.#archivedVersion === this.store.version) return;
     }
   }
 

@@ -182,10 +182,6 @@ class Vault implements Cipher {
     if (group) this.#markOperations(group, seenUpTo);
   }
 
-  leaving(isOnline: boolean): Promise<void> {
-    return this.#recovery.backUpLast(isOnline);
-  }
-
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#recovery.stop();

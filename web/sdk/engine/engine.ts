@@ -241,7 +241,6 @@ export class Engine {
       this.#reconnects.wake();
       await this.#waits.sleep(SIGN_OUT_TIMEOUT_MS);
     }
-    await this.#cipher?.leaving(!!this.#session);
     const timer = setTimeout(() => this.#session?.drop("the server did not answer the sign-out"), SIGN_OUT_TIMEOUT_MS);
     if (this.#session) record.isRevoked = await (this.#hasFixedDevice ? withdraw : revoke)(this.#session, record);
     clearTimeout(timer);

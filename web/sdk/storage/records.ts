@@ -19,6 +19,8 @@ export const SENT_PREFIX = "sent-";
 const UPLOAD_PREFIX = "upload-";
 /** Begins the keys of end-to-end encryption, which are too many to load at the start. It sorts after those above. */
 export const VAULT_PREFIX = "vault-";
+/** The device has this record while it knows a recovery key. */
+export const RECOVERY_KEY = `${VAULT_PREFIX}recovery`;
 /** Begins the keys of the views' copies, which are not loaded at the start either. */
 export const VIEW_PREFIX = "view-";
 /** Begins the keys of the files that wait for their upload. Their values are no texts, and are not loaded at the start. */

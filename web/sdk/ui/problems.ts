@@ -1,5 +1,6 @@
 /** Explains errors to the people who chat. The server's own texts are written for developers and operators. */
 
+import { isRevoked } from "../errors.js";
 import { isOpaque } from "../directory.js";
 import { ChatError, ErrorCode } from "../index.js";
 import { date } from "./format.js";
@@ -50,10 +51,6 @@ const GENERAL: Partial<Record<keyof typeof ErrorCode, TextKey>> = {
 };
 /** Settings, fields, flags, programs and the names of frames. */
 const TECHNICAL = /\w[._]\w|`|--|chat(d|ctl)|\b[A-Z]{4}|\d{12}|\b(server|cluster|shard|node|operator|frame)/;
-
-export function isRevoked(error: ChatError): boolean {
-  return error.code === ErrorCode.BAD_TOKEN && /revoked|was erased/.test(error.message);
-}
 
 function verdictOf(t: Translate, { code, message, retryAt }: ChatError): string | undefined {
   const until = retryAt !== undefined && { time: date(t, retryAt, "moment") };

@@ -319,6 +319,8 @@ export const en = {
   "page.elsewhereHint": "You are still signed in. This site can be used in only one tab at a time.",
   "page.loseDrafts": "You lose your drafts.",
   "page.loseEncrypted": "This device’s encrypted messages are erased, and signing in does not bring them back.",
+  "page.loseUnarchived":
+    "Your recovery archive could not be updated. If you sign out now, you lose the encrypted messages that it lacks.",
   "page.loseUnsent": { one: "You lose {count} unsent message.", other: "You lose {count} unsent messages." },
   "page.name": "Your name",
   "page.needToken": "You need a token or a link to sign in again.",

@@ -316,6 +316,8 @@ export const vi: Texts = {
   "page.elsewhereHint": "Bạn vẫn đang đăng nhập. Mỗi lúc chỉ dùng được trang này trong một thẻ.",
   "page.loseDrafts": "Bạn sẽ mất các bản nháp.",
   "page.loseEncrypted": "Tin nhắn mã hóa trên thiết bị này sẽ bị xóa, và đăng nhập lại không khôi phục được chúng.",
+  "page.loseUnarchived":
+    "Không thể cập nhật kho khôi phục. Nếu đăng xuất bây giờ, bạn sẽ mất những tin nhắn mã hóa chưa có trong kho.",
   "page.loseUnsent": "Bạn sẽ mất {count} tin nhắn chưa gửi.",
   "page.name": "Tên của bạn",
   "page.needToken": "Bạn cần mã hoặc liên kết để đăng nhập lại.",
