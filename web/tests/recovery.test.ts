@@ -221,3 +221,17 @@ test("after the server has lost its data, the views start again", async () => {
   await oz.send("oz", "after");
   await eventually(() => [gaps.length, list.items.length, texts(timeline.entries)], [1, 1, ["after"]]);
 });
+
+test("the revocation of a device that has signed out offline leaves its token valid", async (t) => {
+  const issuer = new Issuer();
+  const own = await Server.start(["--dev", ...issuer.flags]);
+  t.after(() => own.stop());
+  const options = { token: issuer.token("max"), storage: memoryStorage() };
+  const first = await own.user("max", options);
+  await first.close();
+  await first.signOut();
+  const second = await own.user("max", options);
+  assert.equal((await second.devices()).length, 1);
+  await second.close();
+  await own.user("max", options);
+});

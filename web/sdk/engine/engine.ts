@@ -405,7 +405,12 @@ export class Engine {
 
   async #revokeEarlier(session: Session): Promise<void> {
     const { record } = this.#device;
-    if (record.signedOut?.length) record.signedOut = await revokeEarlier(session, record.signedOut);
+    const connect = (device: bigint, onPush: (body: Body) => void): Session => {
+      const value = { minVersion: 1, maxVersion: 1, token: this.#token, device, capabilities: ["accounts"] };
+      return new Session(this.settings.WebSocket, session.url, { case: "hello", value }, onPush);
+    };
+    if (record.signedOut?.length && session === this.#session)
+      record.signedOut = await revokeEarlier(session, record.signedOut, this.#hasFixedDevice ? undefined : connect);
   }
 
   async #syncChannels(fromStart: boolean): Promise<void> {
