@@ -29,6 +29,8 @@ export interface CipherHost {
   now(): number;
   /** Whether the last WELCOME has listed this capability. */
   has(capability: string): boolean;
+  /** Names the server's history, which a restore replaces. It is undefined until a new session has shown which it has. */
+  history(): string | undefined;
   report(error: Failure): void;
   /** Makes sure that the clients get a verified change of devices, even if the inbox does not deliver it. */
   announce(notice: Event): void;
@@ -52,6 +54,8 @@ export interface Cipher {
   send(group: bigint, item: Queued): Promise<Confirmed>;
   /** Gets each change of the user's own marks. It reports its errors itself. */
   marked?(receipt: Receipt): Promise<void>;
+  /** Deletes the copies of what the server no longer has, if that is due. It reports its errors itself. */
+  revalidate?(isAfterGap: boolean): void;
   /** Resolves when the cipher has written its last record. */
   stop(): Promise<void>;
 }
@@ -112,6 +116,10 @@ export class CipherLink {
 
   async marked(receipt: Receipt): Promise<void> {
     await (await this.#loaded())?.marked?.(receipt);
+  }
+
+  async revalidate(isAfterGap: boolean): Promise<void> {
+    (await this.#loaded())?.revalidate?.(isAfterGap);
   }
 
   async stop(): Promise<void> {

@@ -103,7 +103,11 @@ export class ChatClient extends Connection {
     to: T.Target,
     content: T.OutgoingContent,
     options: T.AnySendOptions,
-    { formerId, hasLocalFiles }: { formerId?: Uint8Array; hasLocalFiles?: boolean } = {},
+    {
+      formerId,
+      hasLocalFiles,
+      uploaded,
+    }: { formerId?: Uint8Array; hasLocalFiles?: boolean } & Pick<Queued, "uploaded"> = {},
   ): Promise<T.Sent> {
     const { mentions = [], silent, findMentions } = options;
     const [replyTo, thread] = [options.replyTo, options.thread].map((id) => (id == null ? undefined : toId(id)));
@@ -114,7 +118,7 @@ export class ChatClient extends Connection {
     return this.enqueue(
       id,
       { case: "send", value: { ...value, mentions: [...mentions].map(toId) } },
-      { findsMentions: findMentions || undefined, progress: hasLocalFiles ? 0 : undefined },
+      { findsMentions: findMentions || undefined, progress: hasLocalFiles ? 0 : undefined, uploaded },
     );
   }
 
@@ -175,7 +179,7 @@ export class ChatClient extends Connection {
     const record = this.records.get(key);
     // Another tab, or an earlier click, may have taken it.
     if (record === undefined) return;
-    const [{ body, findsMentions: findMentions, error }] = readQueued([[key, record]]) as [Queued];
+    const [{ body, findsMentions: findMentions, uploaded, error }] = readQueued([[key, record]]) as [Queued];
     const isLost = error?.code === ErrorCode.LOST && body.case === "send";
     if (isLost && !error.retryable) throw new ChatError(error);
     const queued =
@@ -184,7 +188,11 @@ export class ChatClient extends Connection {
             to,
             content,
             { replyTo, thread, mentions, silent, findMentions },
-            { formerId: isLost ? body.value.clientMsgId : undefined, hasLocalFiles: localUrls({ body }).length > 0 },
+            {
+              formerId: isLost ? body.value.clientMsgId : undefined,
+              hasLocalFiles: localUrls({ body }).length > 0,
+              uploaded,
+            },
           )
         : this.edit({ conversation: to, id: editOf }, content, mentions, { findMentions });
     // Unlike `dismiss`, this spares a copy that a full disk has left in the stored queue, which may be the only one.

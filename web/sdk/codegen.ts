@@ -20,7 +20,7 @@ export type CompactField = [
 ];
 export type CompactEnum = [name: string, values: [name: string, number: number][]];
 export type CompactMessage = [name: string, fields: CompactField[], oneofs: string[], enums: CompactEnum[]];
-export type CompactFile = [name: string, package: string, messages: CompactMessage[], enums: CompactEnum[]];
+export type CompactFile = [name: string, packageName: string, messages: CompactMessage[], enums: CompactEnum[]];
 
 /** Takes a descriptor as `scripts/schema.ts` writes it. */
 export function fileDesc([name, packageName, messages, enums]: CompactFile): GenFile {

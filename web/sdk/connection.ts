@@ -16,6 +16,7 @@ import { SharedRecords } from "./shared-records.js";
 import { deleteLocal, localUrls, removeQueued, unstoredOf } from "./storage/local-files.js";
 import {
   DEVICE_KEY,
+  DISCARDED_PREFIX,
   DRAFT_PREFIX,
   nextDevice,
   queueKey,
@@ -63,6 +64,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
   readonly #senders = new Map<string, Waiting<Sent>>();
   /** The end of the chain of writes to the queue, which keeps them in the order of the calls. */
   #stored: Promise<unknown>;
+  /** The end of the chain of deletions of discarded files. */
+  #deleting = Promise.resolve();
   #state: EngineState = { status: "connecting" };
   #interests: Interests = { users: [], groups: [] };
   /** The refused items. It is unset until they are next needed. */
@@ -82,7 +85,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
   constructor(options: ChatOptions) {
     super();
     this.#settings = toSettings(options);
-    this.#link = new TabLink(this.#settings, (update) => this.#update(update));
+    this.#link = new TabLink(this.#settings, (update, promises) => this.#update(update, promises));
     this.records = new SharedRecords(this.#settings.storage, (update) => this.#link.publish(update));
     this.#stored = this.#settings.storage
       .load(VAULT_PREFIX)
@@ -163,15 +166,17 @@ export abstract class Connection extends Emitter<ChatEvents> {
     return (this.#refused ??= readQueued(this.#refusedRecords()).flatMap((it) => toPending(it) ?? []));
   }
 
-  /** Forgets a refused message. */
+  /** Forgets a refused message, and deletes the files that `sendFiles` has uploaded for it. */
   dismiss({ clientId }: Pick<PendingMessage, "clientId">): void {
     const record = this.records.get(this.refusedKey(clientId));
     if (this.#closed || record === undefined) return;
-    void deleteLocal(this.#settings.storage, readQueued([[clientId, record]]).flatMap(localUrls));
+    const [item] = readQueued([[clientId, record]]) as [Queued];
+    void deleteLocal(this.#settings.storage, localUrls(item));
     this.records.set(this.refusedKey(clientId), undefined);
     // On a full disk, the message has stayed in the stored queue.
     for (const key of [queueKey(clientId), uploadKey(clientId)])
       this.#stored = this.#stored.then(() => this.#settings.storage.delete(key)).catch(() => undefined);
+    this.#discard(item);
   }
 
   /** Takes back an unsent message, whose `send` then rejects with CANCELLED. It fails like `editPending`. */
@@ -221,6 +226,10 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (!this.#isOpen && !this.#closed) await this.#nextStatus(({ status }) => status !== "connecting");
     const { storage } = this.#settings;
     if (!discard && !this.#isStranger && (await storage.load()).has(RECOVERY_KEY)) await this.#archive();
+    if (this.status === "online") {
+      for (const message of this.refused) this.dismiss(message);
+      await this.#nextStatus(() => true, this.#deleting);
+    }
     if (!this.#closed) {
       this.#isSigningOut = true;
       const closed = this.#nextStatus(({ status }) => status === "closed");
@@ -327,7 +336,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
   protected async enqueue(
     bytesId: Uint8Array,
     init: BodyInit,
-    more: Pick<Queued, "findsMentions" | "progress"> = {},
+    more: Pick<Queued, "findsMentions" | "progress" | "uploaded"> = {},
   ): Promise<Sent> {
     this.#refuseIfClosed();
     if (Math.max(this.#queued.size, this.#senders.size) >= MAX_QUEUED) {
@@ -379,11 +388,13 @@ export abstract class Connection extends Emitter<ChatEvents> {
     return [...this.#queued.values()].filter(({ id }) => this.#isOpen || this.#senders.has(id));
   }
 
-  /** Waits for such a status, but no longer than signing out may take. */
-  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean): Promise<void> {
+  /** Waits for such a status or for `done`, but no longer than signing out may take. */
+  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean, done?: Promise<void>): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS);
-      this.on("status", (event) => isWanted(event) && (clearTimeout(timer), resolve()));
+      const finish = (): void => (clearTimeout(timer), resolve());
+      this.on("status", (event) => isWanted(event) && finish());
+      void done?.then(finish);
     });
   }
 
@@ -408,6 +419,24 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (item !== known) this.emit("change", undefined);
   }
 
+  #discard({ id, uploaded }: Queued): void {
+    if (!uploaded) return;
+    this.records.set(DISCARDED_PREFIX + id, JSON.stringify(uploaded));
+    this.#deleteDiscarded();
+  }
+
+  /** After a failure, the next connection tries again. */
+  #deleteDiscarded(): void {
+    this.#deleting = this.#deleting
+      .then(async () => {
+        if (this.status !== "online" || this.records.all(DISCARDED_PREFIX).length === 0) return;
+        const { deleteDiscarded } = await import("./engine/discarded.js");
+        await this.#stored;
+        await deleteDiscarded(this, this.records);
+      })
+      .catch(() => undefined);
+  }
+
   /** The engine removes only the stored files and those of its own tab. */
   #dropUnstored(item: Queued): void {
     const { storage } = this.#settings;
@@ -417,7 +446,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     );
   }
 
-  #update(update: Update): void {
+  #update(update: Update, promises?: Promise<unknown>[]): void {
     if (this.#closed) return;
     switch (update.type) {
       case "started":
@@ -438,7 +467,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
       case "stored":
         return this.#store(update);
       case "events":
-        return update.events.forEach((event) => this.#event(event));
+        return update.events.forEach((event) => this.#event(event, promises));
       case "restored":
         return this.emit("restored", undefined);
       case "push":
@@ -463,7 +492,10 @@ export abstract class Connection extends Emitter<ChatEvents> {
 
   #settle({ id, sent, error: failure, item = this.#queued.get(id) }: Extract<Update, { type: "settled" }>): void {
     this.#queued.delete(id);
-    if (item && failure?.code === ErrorCode.CANCELLED) this.#dropUnstored(item);
+    if (item && failure?.code === ErrorCode.CANCELLED) {
+      this.#dropUnstored(item);
+      this.#discard(item);
+    }
     const pending = item && toPending(item);
     const sender = this.#senders.get(id);
     if (sent) {
@@ -482,11 +514,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.emit("change", undefined);
   }
 
-  #event(event: Event): void {
+  #event(event: Event, promises?: Promise<unknown>[]): void {
     const me = this.me?.id ?? 0n;
     const item = toEntry(event, me) ?? toOperation(event, me);
-    if (item?.kind === "notice") this.emit("group", item);
-    else if (item) this.emit(item.kind, item);
+    if (item?.kind === "notice") this.emit("group", item, promises);
+    else if (item) this.emit(item.kind, item, promises);
   }
 
   #push(body: Body): void {
@@ -523,6 +555,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     const { status, error } = state;
     this.#wasOnline ||= status === "online";
     if (status === "online" || status === "offline") this.#open();
+    if (status === "online" && before.status !== status) this.#deleteDiscarded();
     if (status === "closed") {
       // The messages that another user has queued must not be sent as the storage's user.
       this.#isStranger = error?.code === ErrorCode.IDENTITY_CHANGED && !this.#wasOnline;

@@ -110,6 +110,11 @@ export function wasNotQueued(error: unknown): boolean {
   return error instanceof ChatError && (error.code === ErrorCode.STORAGE || error.code === ErrorCode.QUEUE_FULL);
 }
 
+/** Whether this failure of a message leaves open what has become of an earlier attempt (R34, R35). */
+export function mayBeStored({ code }: Failure): boolean {
+  return code === ErrorCode.CONFLICT || code === ErrorCode.TOO_OLD || code === ErrorCode.CLOSED;
+}
+
 /** Whether the server has revoked the device or its token, or has erased its user. BAD_TOKEN has other causes too. */
 export function isRevoked(error: Failure | undefined): boolean {
   return error?.code === ErrorCode.BAD_TOKEN && /revoked|was erased/.test(error.message);

@@ -61,9 +61,9 @@ export class TabLink {
   }
 
   /** Tells every tab of this device, including this one. */
-  publish(update: Update): void {
+  publish(update: Update, promises?: Promise<unknown>[]): void {
     if (this.#membership === "admitted" || update.type === "state") this.#post({ update });
-    this.onUpdate(update);
+    this.onUpdate(update, promises);
   }
 
   async close(): Promise<void> {
@@ -112,7 +112,7 @@ export class TabLink {
     try {
       const stored = await this.settings.storage.load(VAULT_PREFIX);
       if (this.#closing.signal.aborted) return;
-      this.#engine = new Engine(this.settings, stored, (update) => this.publish(update));
+      this.#engine = new Engine(this.settings, stored, (update, promises) => this.publish(update, promises));
       void this.#engine.run();
     } catch (error) {
       this.publish({ type: "state", state: { status: "closed", error: storageFailure(error) } });

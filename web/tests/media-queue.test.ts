@@ -14,6 +14,8 @@ import {
   type ChatClient,
   type ChatOptions,
   type ChatStorage,
+  type MediaContent,
+  type PendingMessage,
 } from "../sdk/node.js";
 import { readQueue, readUploads } from "../sdk/storage/records.js";
 import { device, filesWith } from "./support/encrypted.js";
@@ -258,4 +260,36 @@ test("a cancel after a restart keeps the files of a message that may have been s
   // A deletion would follow the answer to that request, and so precede the second of these.
   await listFiles(again);
   assert.deepEqual(await listFiles(again), files);
+});
+
+test("the uploads of a refused message go when it is dismissed, also offline, unless another message may name them", async () => {
+  const storage = memoryStorage();
+  const una = await server.user("una", { storage });
+  const refuse = async (name: string): Promise<PendingMessage> => {
+    const sending = sendFiles(una, "vic", [new File(["bytes"], name)], { caption: "x".repeat(70_000) });
+    await assert.rejects(sending, { code: ErrorCode.CONTENT_TOO_LARGE });
+    return una.refused.at(-1) ?? assert.fail();
+  };
+  const names = async (): Promise<string[]> => (await listFiles(await server.user("una"))).map((it) => it.name).sort();
+  const [reused, retried] = [await refuse("reused"), await refuse("retried")];
+  await una.send("vic", { ...(reused.content as MediaContent), caption: "" });
+  await assert.rejects(una.retry(retried));
+  const own = await upload(una, new File(["bytes"], "own"));
+  await assert.rejects(una.send("vic", { ...own, caption: "x".repeat(70_000) }));
+  for (const it of una.refused) una.dismiss(it);
+  await eventually(names, ["own", "reused"]);
+
+  await Promise.all([refuse("offline"), refuse("signed out")]);
+  await una.close();
+  const offline = server.client("una", { storage, token: () => Promise.reject(new Error("no network")) });
+  offline.dismiss(
+    await until("it is loaded", () =>
+      offline.refused.find((it) => "name" in it.content && it.content.name === "offline"),
+    ),
+  );
+  await offline.close();
+  const again = await server.user("una", { storage });
+  await eventually(names, ["own", "reused", "signed out"]);
+  await again.signOut();
+  assert.deepEqual(await names(), ["own", "reused"]);
 });

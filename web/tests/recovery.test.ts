@@ -235,3 +235,22 @@ test("the revocation of a device that has signed out offline leaves its token va
   await second.close();
   await own.user("max", options);
 });
+
+test("an event whose listener has not finished comes again at the next start, and holds up no other", async () => {
+  const storage = memoryStorage();
+  const [ned, first] = [await server.user("ned"), await server.user("oda", { storage })];
+  const { id } = await ned.createGroup("Channel", ["oda"], { channel: true });
+  const handled: string[] = [];
+  first.on("message", async ({ text }) => {
+    await (text.startsWith("stuck") ? new Promise(() => undefined) : first.devices());
+    handled.push(text);
+  });
+  await ned.send("oda", "done");
+  await eventually(() => handled, ["done"]);
+  await Promise.all([ned.send("oda", "stuck"), ned.send(id, "stuck in a channel")]);
+  await Promise.all([ned.send("oda", "later"), ned.send(id, "later")]);
+  await eventually(() => handled, ["done", "later", "later"]);
+  await first.close();
+  const again = collect(server.client("oda", { storage }), "message");
+  await eventually(() => texts(again).sort(), ["later", "later", "stuck", "stuck in a channel"]);
+});

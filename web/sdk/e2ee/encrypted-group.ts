@@ -58,7 +58,7 @@ export class EncryptedGroup {
     this.transcript = new Transcript(store, id, identity.user, identity.since);
     this.#record = stored
       ? { ...stored, mls: stored.mls && MlsGroup.decode(stored.mls) }
-      : newGroupRecord(identity.since);
+      : newGroupRecord(identity.since, context.host.history());
   }
 
   /** The record as it is stored. */
@@ -120,6 +120,17 @@ export class EncryptedGroup {
     });
   }
 
+  /** Deletes events that the server no longer has. A notice stays without its names, which may be an erased user's. */
+  forget(ids: readonly bigint[]): Promise<void> {
+    return this.#mutex.run(async () => {
+      for (const id of ids) {
+        const event = await this.transcript.get(id);
+        if (event?.what.case === "groupChange") await this.transcript.put(withNamesOf(event, undefined));
+        else await this.transcript.delete(id);
+      }
+    });
+  }
+
   /** Stores those archived messages that the server's history has, and resolves with how many this device lacked. */
   async restore(copies: ReadonlyMap<bigint, Copy>): Promise<number> {
     // A message that is processed after its restore would be stored as unreadable again.
@@ -131,7 +142,7 @@ export class EncryptedGroup {
     for (let before = 0n, more = true; more; more &&= before > first) {
       // The page is read under the lock, so a deletion that it lacks is applied after it.
       ({ next: before, more } = await this.update(async (draft) => {
-        const page = await this.#page("before", before);
+        const page = await this.page("before", before);
         for (const event of page.events) {
           if (event.deleted && !event.senderName) erased.add(event.sender);
           const copy = event.conversation === this.id && copies.get(event.msgId);
@@ -161,7 +172,7 @@ export class EncryptedGroup {
 
   /** The id of the oldest event that retention has left in the user's history, or undefined if there is none. */
   async oldestEvent(): Promise<bigint | undefined> {
-    const { events, more } = await this.#page("after", 0n, 1);
+    const { events, more } = await this.page("after", 0n, 1);
     return events[0]?.msgId ?? (more ? 0n : undefined);
   }
 
@@ -218,13 +229,13 @@ export class EncryptedGroup {
 
   async #readHistory(): Promise<void> {
     for (let after = this.#record.cursor, more = true; more;) {
-      const page = await this.#page("after", after);
+      const page = await this.page("after", after);
       await this.#process(page.events);
       ({ next: after, more } = page);
     }
   }
 
-  async #page(direction: "before" | "after", id: bigint, limit = PAGE_ENTRIES): Promise<HistoryPage> {
+  async page(direction: "before" | "after", id: bigint, limit = PAGE_ENTRIES): Promise<HistoryPage> {
     const value = { conversation: this.id, from: { case: direction, value: id }, limit };
     return expect(await this.context.host.request({ case: "history", value }), "historyPage");
   }

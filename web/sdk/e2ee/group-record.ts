@@ -21,6 +21,9 @@ export interface Outgoing {
   readonly plaintext: Uint8Array;
 }
 
+/** The ids from one to another, including both. */
+export type IdRange = readonly [low: bigint, high: bigint];
+
 export interface GroupRecord {
   /** The keys. They are unset before the device is added, and after it was removed or has missed a commit. */
   mls?: MlsGroup;
@@ -48,11 +51,14 @@ export interface GroupRecord {
   lastShown: bigint;
   /** The last edits and reactions of other users, which the server counts as unread messages. */
   operations: readonly bigint[];
+  /** The server's history that is known to have had all stored events, except those that a restore may have lost. */
+  compared?: { readonly history: string; readonly lost: readonly IdRange[] };
 }
 
-export function newGroupRecord(cursor: bigint): GroupRecord {
+export function newGroupRecord(cursor: bigint, history?: string): GroupRecord {
   const lists = { leaves: [], welcomes: [], commits: [], outgoing: [], delivered: [], operations: [] };
-  return { ...lists, cursor, groupSeq: 0n, lacks: 0n, askedFor: 0n, lastShown: 0n };
+  const compared = history ? { history, lost: [] } : undefined;
+  return { ...lists, compared, cursor, groupSeq: 0n, lacks: 0n, askedFor: 0n, lastShown: 0n };
 }
 
 /** Whether the device should commit new keys for itself, even if the group's devices stay the same. */

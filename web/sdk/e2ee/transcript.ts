@@ -277,6 +277,16 @@ export async function storedEvents(store: Store, group: bigint): Promise<Event[]
   return records.map(({ event }) => fromBinary(EventSchema, event));
 }
 
+/** The ids of the stored events by group. Both are in ascending order. */
+export async function storedIds(store: Store): Promise<Map<bigint, bigint[]>> {
+  const pairs = (await store.list("event-")).map((name) => name.split("-").map(BigInt) as [bigint, bigint]);
+  const groups = new Map<bigint, bigint[]>();
+  for (const [group, id] of pairs.sort((a, b) => Number(a[0] - b[0] || a[1] - b[1]))) {
+    if (!groups.get(group)?.push(id)) groups.set(group, [id]);
+  }
+  return groups;
+}
+
 /** The decrypted messages of all groups, in no order. */
 export async function storedCopies(store: Store): Promise<Copy[]> {
   return (await store.values<EventRecord>("event-")).map(toCopy).filter(({ event }) => isDecrypted(event));

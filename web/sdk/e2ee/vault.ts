@@ -19,6 +19,7 @@ import { isUpdateDue } from "./group-record.js";
 import { Identity } from "./identity.js";
 import { unreadable, type Receiver } from "./receiver.js";
 import { Recovery } from "./recovery.js";
+import { Revalidation } from "./revalidation.js";
 import { sendItem } from "./sender.js";
 import { Store } from "./store.js";
 import { storedEvents } from "./transcript.js";
@@ -32,6 +33,8 @@ const EXPORT_WAIT_MS = 2_000;
 const MEMBERS_WAIT_MS = 1_000;
 /** A device that stays connected checks this often whether its key packages are due for renewal. */
 const PACKAGE_CHECK_INTERVAL_MS = 86_400_000;
+/** It checks this often whether the comparison of its messages with the history is due, or has failed. */
+const REVALIDATION_CHECK_INTERVAL_MS = 3_600_000;
 /** A thread with more unread replies than this keeps the count of the server. */
 const MAX_RECOUNTED_REPLIES = 100;
 /** Errors after which this runtime or storage will never have keys. Plain conversations still work. */
@@ -45,6 +48,7 @@ export function encryption(host: CipherHost): Cipher {
 class Vault implements Cipher {
   readonly #store: Store;
   readonly #recovery: Recovery;
+  readonly #revalidation: Revalidation;
   #context: Promise<Context> | undefined;
   /** The encrypted groups. A group never leaves this map, whatever the server says later. */
   readonly #groups = new Map<bigint, Promise<EncryptedGroup>>();
@@ -58,11 +62,13 @@ class Vault implements Cipher {
   /** The last warning about members without a device in each group, which is not repeated for every message. */
   readonly #warnings = new Map<bigint, string>();
   #packageCheck: ReturnType<typeof setTimeout> | undefined;
+  #revalidationCheck: ReturnType<typeof setTimeout> | undefined;
   #isStopped = false;
 
   constructor(private readonly host: CipherHost) {
     this.#store = new Store(host.storage);
     this.#recovery = new Recovery(host, this.#store, (id) => this.#group(id));
+    this.#revalidation = new Revalidation(host, this.#store, (id) => this.#group(id));
   }
 
   async connected(): Promise<void> {
@@ -182,9 +188,20 @@ class Vault implements Cipher {
     if (group) this.#markOperations(group, seenUpTo);
   }
 
+  revalidate(isAfterGap: boolean): void {
+    clearTimeout(this.#revalidationCheck);
+    if (this.#isStopped) return;
+    this.#revalidationCheck = setTimeout(() => this.revalidate(false), REVALIDATION_CHECK_INTERVAL_MS);
+    // `connected` has reported the errors that last.
+    this.#revalidation
+      .run(isAfterGap)
+      .catch((error: ChatError) => PERMANENT.includes(error.code) || this.#report(error));
+  }
+
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#recovery.stop();
+    clearTimeout(this.#revalidationCheck);
     clearTimeout(this.#packageCheck);
     for (const group of this.#groups.values())
       group.then(

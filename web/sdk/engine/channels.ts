@@ -5,7 +5,6 @@ import { expect, type Body, type BodyInit } from "../frames.js";
 import { GroupChange_Kind, type Event, type GroupHead } from "../gen/chat_pb.js";
 import { max } from "../ids.js";
 import type { Device } from "./device.js";
-import type { Publish } from "./messages.js";
 
 const PAGE_ENTRIES = 200;
 
@@ -20,7 +19,7 @@ export class Channels {
 
   constructor(
     private readonly device: Device,
-    private readonly publish: Publish,
+    private readonly publish: (events: readonly Event[]) => void,
     private readonly request: (body: BodyInit) => Promise<Body>,
     /** The server must not be able to pass its own events off as those of an encrypted group. */
     private readonly isEncrypted: (group: bigint) => Promise<boolean>,
@@ -67,7 +66,7 @@ export class Channels {
     const fresh = events.filter((event) => event.conversation === group && event.groupSeq > known);
     if (fresh.length > 0 && fresh.every((event, at) => event.groupSeq === known + BigInt(at + 1))) {
       this.#cursors.set(group, known + BigInt(fresh.length));
-      this.publish({ type: "events", events: fresh });
+      this.publish(fresh);
       this.#save("saveSoon");
     }
     void this.read(group, groupSeq);
@@ -115,7 +114,7 @@ export class Channels {
     if (this.#cursors.get(conversation) !== after) return true;
     this.#cursors.set(conversation, max(after, max(next, events.at(-1)?.groupSeq ?? 0n)));
     if (events.length > 0) {
-      this.publish({ type: "events", events: events.filter((event) => event.conversation === conversation) });
+      this.publish(events.filter((event) => event.conversation === conversation));
       this.#save();
     }
     return more;

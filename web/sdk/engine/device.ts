@@ -2,6 +2,7 @@
 
 import { Pace } from "../backoff.js";
 import { storageFailure } from "../errors.js";
+import type { Event } from "../gen/chat_pb.js";
 import { DEVICE_KEY, writeDevice, type DeviceRecord } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 import type { Publish } from "./messages.js";
@@ -10,9 +11,12 @@ const SAVE_INTERVAL_MS = 1_000;
 
 export class Device {
   readonly #pace = new Pace(SAVE_INTERVAL_MS);
+  /** The positions from before the events whose listeners are still at work, oldest first. The first is stored. */
+  readonly #unhandled = new Set<Partial<DeviceRecord>>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #last: Promise<boolean> = Promise.resolve(true);
   #isWaiting = false;
+  #isStopped = false;
 
   constructor(
     readonly record: DeviceRecord,
@@ -29,13 +33,36 @@ export class Device {
     return (this.#last = this.#last.then(async () => {
       this.#isWaiting = false;
       try {
-        await this.storage.put(DEVICE_KEY, writeDevice(this.record));
+        await this.storage.put(DEVICE_KEY, writeDevice({ ...this.record, ...[...this.#unhandled][0] }));
         return true;
       } catch (error) {
         this.publish({ type: "error", error: storageFailure(error) });
         return false;
       }
     }));
+  }
+
+  /**
+   * Publishes events, and keeps the stored positions before them until the promises of their listeners have settled.
+   * Call it before the record moves past them.
+   */
+  deliver(events: readonly Event[]): void {
+    const { cursor, channels } = this.record;
+    const [before, promises] = [{ cursor: cursor && { ...cursor }, channels }, [] as Promise<unknown>[]];
+    this.publish({ type: "events", events }, promises);
+    let left = promises.length;
+    if (left > 0) this.#unhandled.add(before);
+    const settled = (): void =>
+      void (--left === 0 && !this.#isStopped && this.#unhandled.delete(before) && this.save());
+    // A rejection stays unhandled, as it would be without this.
+    for (const promise of promises) void promise.finally(settled);
+  }
+
+  /** Resolves after the last write. The events whose listeners are still at work come again at the next start. */
+  async stop(): Promise<void> {
+    await this.idle();
+    this.#isStopped = true;
+    await this.#last;
   }
 
   /** Like `save`, for a change that a busy channel makes many times a second. A crash only repeats its last events. */

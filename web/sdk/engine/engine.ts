@@ -108,13 +108,11 @@ export class Engine {
     this.#sent = new SentMessages(settings.storage, stored, publish, now, (body, send) =>
       this.#cipher ? (this.#cipher.request(body, send) as Promise<Body>) : send(body),
     );
-    const deliver: Publish = (update) => {
-      if (update.type === "events") update.events.forEach((event) => this.#sent.observe(event));
-      publish(update);
+    const deliver = (events: readonly Event[]): void => {
+      for (const event of events) this.#sent.observe(event);
+      this.#device.deliver(events);
     };
-    this.#inbox = new Inbox(this.#device, (events) =>
-      deliver({ type: "events", events: this.#notices.fromInbox(events) }),
-    );
+    this.#inbox = new Inbox(this.#device, (events) => deliver(this.#notices.fromInbox(events)));
     const isEncrypted = async (group: bigint): Promise<boolean> => (await this.#cipher?.knows(group)) ?? false;
     this.#channels = new Channels(this.#device, deliver, request, isEncrypted);
     this.#subscriptions = new Subscriptions(publish, request);
@@ -124,7 +122,8 @@ export class Engine {
     const announce = (notice: Event): void => this.#announce(notice);
     const markSeen = (group: bigint, upTo: bigint): void => this.#inbox.mark(group, upTo, this.#session !== undefined);
     const has = (capability: string): boolean => this.#state.me?.capabilities.includes(capability) ?? false;
-    const host = { storage, request, now, has, report, announce, urls, restored, markSeen };
+    const history = (): string | undefined => this.#inbox.history;
+    const host = { storage, request, now, has, history, report, announce, urls, restored, markSeen };
     this.#cipher = encryption && new CipherLink(encryption, host);
     this.#queue = new SendQueue(
       settings.storage,
@@ -187,7 +186,7 @@ export class Engine {
     await this.#queue.idle();
     await this.#sent.idle();
     await this.#cipher?.stop();
-    await this.#device.idle();
+    await this.#device.stop();
   }
 
   handle(command: Command): void {
@@ -336,7 +335,8 @@ export class Engine {
       case "welcome":
         return this.#welcomed(session, body.value);
       case "resumed":
-        return this.#inbox.resumed(body.value.from);
+        this.#inbox.resumed(body.value.from);
+        return void this.#cipher?.revalidate(false);
       case "event":
         this.#inbox.events(body.value.events).forEach((event) => this.#channels.observe(event));
         return this.#measureLag(body.value.events.at(-1));
@@ -349,7 +349,8 @@ export class Engine {
           session.drop(`the server asked for a reconnect: ${body.value.reason}`);
         });
       case "gap":
-        this.#inbox.gap(body.value.head);
+        this.#inbox.gap(body.value);
+        void this.#cipher?.revalidate(true);
         this.#publishBacklog();
         this.#channels.reset();
         void this.#syncChannels(false);
@@ -389,6 +390,8 @@ export class Engine {
     this.#publishBacklog();
     if (this.#cipher && capabilities.includes("e2ee")) this.#device.record.hasKeys = true;
     const published = this.#cipher?.connected(welcome, this.#device.record.hasKeys ?? false);
+    // A new device gets neither RESUMED nor GAP.
+    if (this.#inbox.history) void this.#cipher?.revalidate(false);
     this.#sent.welcomed(session, welcome);
     this.#queue.use(session);
     this.#subscriptions.setOnline(true);

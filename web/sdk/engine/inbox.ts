@@ -1,6 +1,6 @@
 /** Follows the user's inbox: the cursor, duplicates, acknowledgements and read marks (R21 to R23, R45 to R53). */
 
-import type { Event, Receipt, Welcome } from "../gen/chat_pb.js";
+import type { Event, Gap, Receipt, Welcome } from "../gen/chat_pb.js";
 import { max } from "../ids.js";
 import type { Device } from "./device.js";
 import type { Session } from "./session.js";
@@ -10,6 +10,8 @@ export class Inbox {
   #welcome: Welcome | undefined;
   /** The highest event that this session has acknowledged. */
   #acknowledged = 0n;
+  /** Whether this session is known to continue the stored cursor. */
+  #isResumed = false;
   /** Conversations whose unconfirmed mark was sent on an earlier session or on this one. */
   readonly #sentMarks = new Set<bigint>();
 
@@ -23,18 +25,26 @@ export class Inbox {
     return (this.device.record.cursor?.inboxSeq ?? 0n) < (this.#welcome?.inboxHead ?? 0n);
   }
 
+  /** See `CipherHost.history`. */
+  get history(): string | undefined {
+    const { cursor, restores = 0 } = this.device.record;
+    return this.#isResumed ? `${cursor?.generation} ${restores}` : undefined;
+  }
+
   welcomed(session: Session, welcome: Welcome): void {
     const { record } = this.device;
     const { inboxHead, marksVersion, generation } = welcome;
     this.#session = session;
     this.#welcome = welcome;
     this.#acknowledged = 0n;
+    this.#isResumed = !record.cursor;
     record.cursor ??= { inboxSeq: inboxHead, marksVersion, generation };
     record.cursor.generation ||= generation;
   }
 
   /** Repeats the last ACK and the unconfirmed marks. A mark that moves nothing is never confirmed, so once is enough. */
   resumed(from: bigint): void {
+    this.#isResumed = true;
     this.#acknowledge(from);
     const { record } = this.device;
     const marks = record.marks;
@@ -44,11 +54,15 @@ export class Inbox {
     for (const [conversation] of record.marks) this.#sentMarks.add(conversation);
   }
 
-  gap(head: bigint): void {
+  gap({ oldest, head }: Gap): void {
     if (!this.#welcome) return;
     const { marksVersion, generation } = this.#welcome;
-    this.device.record.cursor = { inboxSeq: head, marksVersion, generation };
-    this.device.record.marks = [];
+    const { record } = this.device;
+    // Retention explains a gap only if it has deleted the next event.
+    if (oldest <= (record.cursor?.inboxSeq ?? 0n) + 1n) record.restores = (record.restores ?? 0) + 1;
+    record.cursor = { inboxSeq: head, marksVersion, generation };
+    record.marks = [];
+    this.#isResumed = true;
     void this.device.save();
   }
 
@@ -58,8 +72,8 @@ export class Inbox {
     const session = this.#session;
     if (!cursor || !session) return [];
     const fresh = events.filter((event) => event.inboxSeq > cursor.inboxSeq);
-    const upTo = (cursor.inboxSeq = fresh.at(-1)?.inboxSeq ?? cursor.inboxSeq);
     if (fresh.length > 0) this.publish(fresh);
+    const upTo = (cursor.inboxSeq = fresh.at(-1)?.inboxSeq ?? cursor.inboxSeq);
     void this.device.save().then((isStored) => {
       if (session !== this.#session) return;
       // A GAP replaces the cursor object.

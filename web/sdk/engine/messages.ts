@@ -64,4 +64,5 @@ export type Update =
   | { readonly type: "push"; readonly body: Body }
   | { readonly type: "error"; readonly error: Failure };
 
-export type Publish = (update: Update) => void;
+/** `promises` collects those that the listeners of this tab return for events. */
+export type Publish = (update: Update, promises?: Promise<unknown>[]) => void;

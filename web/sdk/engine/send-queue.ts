@@ -6,6 +6,7 @@ import {
   ChatError,
   ErrorCode,
   LOAD_ATTEMPTS,
+  mayBeStored,
   notLoaded,
   refuse,
   storageFailure,
@@ -270,7 +271,8 @@ export class SendQueue {
     if (sent) this.onSent(item, sent);
     if (error && (body.case === "send" || body.case === "edit")) {
       const prefix = item.progress === undefined ? REFUSED_PREFIX : FAILED_UPLOAD_PREFIX;
-      const [key, value] = [prefix + id, writeQueued({ ...item, error })];
+      const uploaded = mayBeStored(error) ? undefined : item.uploaded;
+      const [key, value] = [prefix + id, writeQueued({ ...item, uploaded, error })];
       // If the disk is full, the item stays in the stored queue, and the next start tries it again.
       this.#lastWrite = this.storage.put(key, value).then(remove).catch(report);
       this.publish({ type: "stored", key, value });

@@ -32,7 +32,12 @@ export async function uploadFiles(
   options: Options,
 ): Promise<Queued> {
   const { isEncrypted, signal } = options;
-  const ready: Queued = { ...item, body: { case: "send", value: clone(SendSchema, item.body.value as Send) } };
+  const uploaded: string[] = [];
+  const ready: Queued = {
+    ...item,
+    uploaded,
+    body: { case: "send", value: clone(SendSchema, item.body.value as Send) },
+  };
   // The server sees the files of a plain message by itself.
   const conversation = isEncrypted ? (targetOf(item) as bigint) : undefined;
   const total = filesOf(item).reduce((sum, it) => sum + Number(it.sizeBytes), 1);
@@ -76,6 +81,7 @@ export async function uploadFiles(
       const name = isEncrypted ? "" : field === "url" ? file.name : "thumbnail";
       const transfer = { id: local.id, name, patienceMs: PATIENCE_MS, signal, ...(field === "url" && { onProgress }) };
       const { url } = await uploadWithRetries(server, blob, { ...transfer, conversation }, signal);
+      uploaded.push(String(local.id));
       file[field] = secrets ? joinUrl(url, secrets) : url;
     }
     done += Number(file.sizeBytes);

@@ -15,8 +15,11 @@ export const REFUSED_PREFIX = "refused-";
 export const FAILED_UPLOAD_PREFIX = "failed-upload-";
 export const REFUSED_PREFIXES = [REFUSED_PREFIX, FAILED_UPLOAD_PREFIX];
 export const SENT_PREFIX = "sent-";
+/** Begins the keys of the lists of files that were uploaded for a discarded message, until they are deleted. */
+export const DISCARDED_PREFIX = "discarded-";
 /** Begins the keys of messages whose files are not uploaded yet. A tab with version 0.1.5 must not send those. */
 const UPLOAD_PREFIX = "upload-";
+export const MESSAGE_PREFIXES = [UPLOAD_PREFIX, QUEUE_PREFIX, SENT_PREFIX, ...REFUSED_PREFIXES];
 /** Begins the keys of end-to-end encryption, which are too many to load at the start. It sorts after those above. */
 export const VAULT_PREFIX = "vault-";
 /** The device has this record while it knows a recovery key. */
@@ -36,6 +39,8 @@ export interface DeviceRecord {
   /** The user, if the option `cache` is set. */
   me?: Omit<Me, "pushPublicKey">;
   cursor?: { inboxSeq: bigint; marksVersion: bigint; generation: number };
+  /** How many gaps a restore of the server has caused. That of a disk's snapshot keeps the generation. */
+  restores?: number;
   /** The server's clock minus ours. */
   clockOffsetMs: number;
   /** The last `group_seq` that was read from each channel. It is unset until the channels are known. */
@@ -63,6 +68,8 @@ export interface Queued {
   findsMentions?: boolean;
   /** Set until its files are uploaded, to the part that is done, from 0 to 1. It is not stored. */
   readonly progress?: number;
+  /** The decimal ids of the files that were uploaded for this message alone, unless the server may have stored it. */
+  readonly uploaded?: readonly string[];
   /** The item before its upload, if a full disk has left that in the storage. */
   readonly storedAs?: Queued;
   /** Where the server has stored a message, and in which generation it last had it. The ids are decimal. */
@@ -127,8 +134,9 @@ export function readQueued(records: readonly [id: string, text: string][]): Queu
   return items.sort((one, other) => one.order - other.order);
 }
 
-export function writeQueued({ order, body, isUntried, findsMentions, accepted, error }: Queued): string {
-  return JSON.stringify({ order, frame: base64Encode(encode(body)), isUntried, findsMentions, accepted, error });
+export function writeQueued({ order, body, isUntried, findsMentions, uploaded, accepted, error }: Queued): string {
+  const frame = base64Encode(encode(body));
+  return JSON.stringify({ order, frame, isUntried, findsMentions, uploaded, accepted, error });
 }
 
 /** A name may be longer than a file's name can be, so the key has its 64-bit FNV-1a hash. */

@@ -2,23 +2,27 @@
 
 import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
 import { Pace, Sleepers } from "../backoff.js";
-import type { Connection } from "../connection.js";
+import { ignoreFinal } from "../engine/files.js";
 import { VIEW_PREFIX } from "../storage/records.js";
 import { inOrder, type ChatStorage } from "../storage/storage.js";
-import type { Conversation, Entry, Operation } from "../types.js";
+import type { Conversation, Entry, Operation, Page } from "../types.js";
 import { operate } from "./operations.js";
+import type { ViewSource } from "./view.js";
 
 const MAX_CONVERSATIONS = 100;
 const MAX_ENTRIES = 200;
-/** Retention and erasures cause no event, so a copy that no view has renewed for this long is removed. */
+/** A copy that no view has renewed for this long is removed. */
 const MAX_AGE_MS = 30 * 86_400_000;
+/** Retention and erasures cause no event, so a copy is compared with the history this often. */
+const REVALIDATION_INTERVAL_MS = 86_400_000;
+const REVALIDATION_CHECK_INTERVAL_MS = 3_600_000;
 /** In a busy conversation, a copy is written this often. */
 const WRITE_INTERVAL_MS = 1_000;
 const LIST = "list";
 const INDEX = "index";
 
-/** The conversations that have a copy, each with the time when it was last read from the server, oldest first. */
-type Index = [conversation: bigint, savedAt: number][];
+/** The conversations that have a copy, each with the time when a view last read it from the server, oldest first. */
+type Index = [conversation: bigint, savedAt: number, comparedAt?: number][];
 type Change = (entries: readonly Entry[]) => readonly Entry[];
 
 export class ViewCache {
@@ -27,16 +31,18 @@ export class ViewCache {
   readonly #pauses = new Sleepers();
   /** The changes that wait for a conversation's next write. */
   readonly #changes = new Map<bigint, Change[]>();
+  #timer: ReturnType<typeof setTimeout> | undefined;
   #list: readonly Conversation[] | undefined;
 
   constructor(
-    private readonly client: Connection,
+    private readonly client: ViewSource,
     private readonly storage: ChatStorage,
   ) {
     for (const name of ["message", "group"] as const) client.on(name, (entry) => this.#add(entry));
     for (const name of ["edit", "delete", "reaction"] as const) client.on(name, (it) => this.#operate(it));
     client.on("gap", () => this.#write(() => this.#prune(() => [])));
     client.on("status", () => (this.#pauses.wake(), this.#write(() => this.#prune((index) => index))));
+    client.on("status", () => void this.#revalidate().catch(() => undefined));
   }
 
   timeline(conversation: bigint): Promise<readonly Entry[] | undefined> {
@@ -67,6 +73,48 @@ export class ViewCache {
   /** Resolves when no write is under way. */
   idle(): Promise<void> {
     return this.#run(() => Promise.resolve());
+  }
+
+  /** Removes from the copies what has expired or was erased, and the copies that the user can no longer read. */
+  async #revalidate(): Promise<void> {
+    clearTimeout(this.#timer);
+    if (this.client.status !== "online") return;
+    this.#timer = setTimeout(() => void this.#revalidate().catch(() => undefined), REVALIDATION_CHECK_INTERVAL_MS);
+    for (const [conversation, savedAt, comparedAt = savedAt] of (await this.#run(() => this.#get<Index>(INDEX))) ??
+      []) {
+      if (Math.abs(Date.now() - comparedAt) < REVALIDATION_INTERVAL_MS) continue;
+      const stored = (await this.timeline(conversation)) ?? [];
+      const [first, last] = [stored[0]?.id ?? 0n, stored.at(-1)?.id ?? 0n];
+      const current = new Map<bigint, Entry>();
+      for (let before: bigint | undefined = last + 1n; last && before !== undefined && before > first;) {
+        const page: Page<Entry, bigint> | undefined = await this.client
+          .history(conversation, { before, limit: MAX_ENTRIES })
+          .catch(ignoreFinal);
+        for (const entry of page?.items ?? []) current.set(entry.id, entry);
+        before = page?.next;
+      }
+      this.#change(conversation, (entries) =>
+        entries.flatMap((entry) => {
+          const now = entry.id > last ? entry : (current.get(entry.id) ?? []);
+          // An edit or a deletion can overtake the page.
+          return "version" in now && "version" in entry && now.version < entry.version && !now.deleted ? entry : now;
+        }),
+      );
+      this.#write(async () => {
+        const index = (await this.#get<Index>(INDEX)) ?? [];
+        await this.#put(
+          INDEX,
+          index.map((it) => (it[0] === conversation ? [it[0], it[1], Date.now()] : it)),
+        );
+        const items = await this.#get<Conversation[]>(LIST);
+        const isCompared = (it: Conversation): boolean => it.id === conversation && (it.last?.id ?? 0n) <= last;
+        if (items)
+          await this.#put(
+            LIST,
+            items.map((it) => (isCompared(it) ? { ...it, last: current.get(it.last?.id ?? 0n) } : it)),
+          );
+      });
+    }
   }
 
   #add(entry: Entry): void {

@@ -2,7 +2,6 @@
 
 import type { ReactElement } from "react";
 import { ErrorCode, type PendingMessage } from "../../index.js";
-import { discardUpload } from "../../media/sending.js";
 import { messageText, time } from "../format.js";
 import { useModel } from "../model.js";
 import { explain } from "../problems.js";
@@ -26,7 +25,6 @@ export function PendingRow(props: {
     const losses = [t("discard.onlyCopy")];
     if (!(await model.confirm({ title: t("discard.message"), losses, action: t("discard.action") }))) return;
     client.dismiss(message);
-    if (content.type === "media" && editOf === undefined) await discardUpload(client, content);
   };
   const cancel = async (): Promise<void> => {
     keepFocus(model.root);
