@@ -14,11 +14,12 @@ import { max, toId } from "./ids.js";
 import type { ChatOptions } from "./options.js";
 import { APP_DEFAULTS, fromPermissions, GROUP_DEFAULTS } from "./permissions.js";
 import { localUrls } from "./storage/local-files.js";
-import { DRAFT_PREFIX, draftKey, readQueued, type Queued } from "./storage/records.js";
+import { BLOCKS_KEY, DRAFT_PREFIX, draftKey, readQueued, type Queued } from "./storage/records.js";
 import { Streams } from "./streams.js";
 import type * as T from "./types.js";
 import { Typists } from "./typists.js";
 import { toUtf8 } from "./utf8.js";
+import { Blocks } from "./views/blocks.js";
 import { ViewCache } from "./views/cache.js";
 import { ConversationList, readConversation } from "./views/conversation-list.js";
 import { People } from "./views/people.js";
@@ -42,6 +43,8 @@ type AnyMessageRef = Record<keyof MessageRef, T.Id>;
 export class ChatClient extends Connection {
   /** @internal The timelines show them. */
   readonly streams = new Streams();
+  /** @internal The views apply it. Each change replaces it. */
+  blocks = new Blocks();
   /** The highest message id that was seen in each conversation, so that a reply sorts after it (R38). */
   readonly #newest = new Map<T.Target, bigint>();
   readonly #typingAt = new Map<bigint, number>();
@@ -81,6 +84,14 @@ export class ChatClient extends Connection {
       // With a token function, the drafts are read only now.
       for (const [name, user] of [...this.#ids]) this.learnName(name, user);
       this.#syncAccountData();
+      // Other devices do not announce their blocks. After a failure, the next connection tries again.
+      if (status === "online" && this.me?.capabilities.includes("edits")) this.blocked().catch(() => undefined);
+    });
+    this.on("change", () => {
+      const ids = this.records.get(BLOCKS_KEY) ?? "";
+      if (ids === this.blocks.ids) return;
+      this.blocks = new Blocks(ids);
+      this.emit("blocks", undefined);
     });
     this.on("gap", () => {
       this.#accountData.reset();
@@ -502,12 +513,12 @@ export class ChatClient extends Connection {
 
   async block(user: T.Target): Promise<void> {
     await this.request({ case: "block", value: { user: fromTarget(user), blocked: true } }, "done");
-    this.emit("blocks", undefined);
+    await this.blocked();
   }
 
   async unblock(user: T.Target): Promise<void> {
     await this.request({ case: "block", value: { user: fromTarget(user), blocked: false } }, "done");
-    this.emit("blocks", undefined);
+    await this.blocked();
   }
 
   async blocked(): Promise<Pick<T.Member, "id" | "name">[]> {
@@ -517,6 +528,8 @@ export class ChatClient extends Connection {
       users.push(...page.users.map(({ user, name }) => ({ id: user, name })));
       ({ next: cursor, more } = page);
     }
+    const ids = users.map(({ id }) => id).join();
+    if (ids !== this.blocks.ids && this.status !== "closed") this.records.set(BLOCKS_KEY, ids || undefined);
     return users;
   }
 

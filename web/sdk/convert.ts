@@ -135,6 +135,7 @@ export function toEntry(event: wire.Event, me: bigint): Entry | undefined {
     deleted: false,
     reactions: event.reactions.map(({ emoji, count, mine }) => ({ emoji, count, mine })),
     version: event.asOfSeq,
+    ...("isDecrypted" in event && { isDecrypted: true }),
     ...(event.deleted && DELETED),
   };
 }

@@ -1,8 +1,8 @@
-/** The drafts and the refused messages of a device. Each tab has a copy in memory, and may change them. */
+/** The drafts, refused messages and blocked users of a device. Each tab has a copy in memory, and may change them. */
 
 import type { Publish } from "./engine/messages.js";
 import { storageFailure } from "./errors.js";
-import { DISCARDED_PREFIX, DRAFT_PREFIX, REFUSED_PREFIXES } from "./storage/records.js";
+import { BLOCKS_KEY, DISCARDED_PREFIX, DRAFT_PREFIX, REFUSED_PREFIXES } from "./storage/records.js";
 import type { ChatStorage } from "./storage/storage.js";
 
 export class SharedRecords {
@@ -20,7 +20,9 @@ export class SharedRecords {
   load(stored: Map<string, string>): void {
     this.#isLoaded = true;
     for (const [key, value] of stored) {
-      const isShared = [DRAFT_PREFIX, DISCARDED_PREFIX, ...REFUSED_PREFIXES].some((it) => key.startsWith(it));
+      const isShared = [BLOCKS_KEY, DRAFT_PREFIX, DISCARDED_PREFIX, ...REFUSED_PREFIXES].some((it) =>
+        key.startsWith(it),
+      );
       if (isShared && !this.#values.has(key)) this.#values.set(key, value);
       else if (key.startsWith(DRAFT_PREFIX) && this.#unwritten.has(key)) {
         // The user has typed without seeing the stored draft.

@@ -125,6 +125,10 @@ export interface Message extends EntryBase {
   readonly clientId: string;
   readonly editedAt: number | undefined;
   readonly deleted: boolean;
+  /** Set if a view withholds the content, because the user has blocked the sender. */
+  readonly blocked?: true;
+  /** @internal Whether this device has decrypted it. */
+  readonly isDecrypted?: true;
   readonly reactions: readonly Reaction[];
   /** The `sequence` of the newest edit, deletion or reaction that this value includes. */
   readonly version: bigint;
@@ -483,7 +487,7 @@ export interface ChatEvents {
   receipt: Receipt;
   /** @internal This client has raised the read mark of a thread. */
   threadSeen: ThreadRef & { readonly seenUpTo: bigint };
-  /** @internal This client has blocked or unblocked a user. */
+  /** @internal The blocked users have changed. */
   blocks: undefined;
   typing: Typing;
   signal: Signal;

@@ -4,7 +4,9 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
-import { ErrorCode, fileStorage, memoryStorage, type Message } from "../sdk/node.js";
+import { createEncryptedGroup } from "../sdk/e2ee.js";
+import { type ChatClient, ErrorCode, fileStorage, memoryStorage, type Message } from "../sdk/node.js";
+import { device } from "./support/encrypted.js";
 import { Server, temporaryDirectory, WEB } from "./support/server.js";
 import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
 
@@ -148,4 +150,43 @@ test("a closed client leaves no timer, although its token function never answers
     console.log(process.getActiveResourcesInfo().includes("Timeout"));`;
   const flags = ["--import", "tsx", "--input-type=module", "--eval", script];
   assert.equal((await promisify(execFile)(process.execPath, flags, { cwd: WEB })).stdout, "false\n");
+});
+
+test("the views withhold what a blocked user writes in a plain group, until the block ends", async () => {
+  const [pia, troll] = [await device(server, "pia"), await device(server, "troll")];
+  const [{ id }, secret] = [
+    await troll.createGroup("Club", ["pia"]),
+    await createEncryptedGroup(troll, "Two", ["pia"]),
+  ];
+  const [root] = await Promise.all([
+    troll.send(id, "rude"),
+    troll.send(secret.id, "evidence"),
+    troll.send("pia", "direct"),
+  ]);
+  await troll.pin(root);
+  await troll.send(id, "ruder", { thread: root.id });
+  const shown = (client: ChatClient): (() => unknown) => {
+    const [timeline, list, pins] = [client.timeline(id), client.conversations(), client.pins(id)];
+    const [threads, thread] = [client.threads(timeline), client.thread(root)];
+    return () =>
+      [
+        ...timeline.preview.filter((it) => it.kind === "message"),
+        ...[list.get(id)?.last, pins.items[0]?.message, threads.items.get(root.id)?.lastReply, thread.root],
+      ].map((it) => it?.kind === "message" && it.text + (it.blocked ? "(blocked)" : ""));
+  };
+  const [views, all] = [shown(pia), ["rude", "ruder", "ruder", "rude", "ruder", "rude"]];
+  const others = [pia.timeline(secret.id), pia.timeline("troll")];
+  await eventually(() => [views(), others.flatMap((it) => texts(it.entries))], [all, ["evidence", "direct"]]);
+  await pia.block("troll");
+  for (const it of [views, shown(await server.user("pia"))])
+    await eventually(
+      it,
+      all.map(() => "(blocked)"),
+    );
+  assert.deepEqual(
+    others.flatMap((it) => texts(it.entries)),
+    ["evidence", "direct"],
+  );
+  await pia.unblock("troll");
+  await eventually(views, all);
 });

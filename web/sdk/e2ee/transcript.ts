@@ -55,7 +55,7 @@ export class Transcript {
         operation.kind.value.mentions = what.value.mentions;
       }
     }
-    return event;
+    return event && Object.assign(event, { isDecrypted: true });
   }
 
   async reactors(id: bigint): Promise<Reactor[]> {

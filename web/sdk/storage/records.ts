@@ -8,6 +8,8 @@ import { randomId } from "../ids.js";
 import type { Me } from "../types.js";
 
 export const DEVICE_KEY = "device";
+/** The ids of the blocked users, separated by commas. */
+export const BLOCKS_KEY = "blocks";
 export const DRAFT_PREFIX = "draft-";
 const QUEUE_PREFIX = "queue-";
 export const REFUSED_PREFIX = "refused-";

@@ -225,7 +225,8 @@ export class Account extends Emitter<{ change: undefined; draft: undefined }> {
   }
 
   /** Whether a message is hidden, because a blocked user has written it outside a conversation of two. */
-  hides({ conversation: id, sender }: Message): boolean {
+  hides({ conversation: id, sender, blocked }: Message): boolean {
+    if (blocked) return true;
     if (!this.blocked.has(sender) || !isGroup(id)) return false;
     const conversation = this.find(id);
     return !conversation || !this.peerOf(conversation);

@@ -74,6 +74,7 @@ export class ConversationList extends RefreshedView {
       if (status === "online" && (this.error || this.isCached)) void this.refresh();
       if (status === "offline") void this.#showCopy();
     });
+    this.follow("blocks", () => this.changed());
     this.follow("accountData", ({ conversation, key, value }) => {
       if (key === "pinned" && value && this.hasMore && !this.#rows.has(conversation)) this.#expire(conversation);
       this.changed();
@@ -344,7 +345,7 @@ function toConversation(client: ViewSource, row: Row): Conversation {
     encrypted,
     name,
     ...(avatarUrl && { avatarUrl }),
-    last,
+    last: client.blocks.apply(last),
     unread,
     mentions,
     ...marks,

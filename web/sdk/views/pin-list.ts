@@ -27,7 +27,7 @@ export class PinList extends RefreshedView {
       const isAboutMe = notice.deleted || notice.members.some(({ id }) => id === client.me?.id);
       if (notice.conversation === conversation && isAboutMe) refresh();
     });
-    for (const name of ["gap", "restored"] as const) this.follow(name, refresh);
+    for (const name of ["gap", "restored", "blocks"] as const) this.follow(name, refresh);
     this.follow("status", ({ status }) => status === "online" && this.error && refresh());
     refresh();
   }
@@ -49,7 +49,7 @@ export class PinList extends RefreshedView {
         });
       for (const { msgId, event, pinnedBy, pinnedMs } of page.pins) {
         const message = event ? toMessage(event, client.me?.id ?? 0n) : await this.#fromHistory(msgId);
-        if (message) items.push({ message, pinnedBy, pinnedAt: Number(pinnedMs) });
+        if (message) items.push({ message: client.blocks.apply(message), pinnedBy, pinnedAt: Number(pinnedMs) });
       }
       ({ next: before, more } = page);
     }

@@ -39,6 +39,7 @@ export class ThreadSummaries extends RefreshedView {
       const isLast = [...this.items.values()].some(({ lastReply }) => lastReply?.id === it.messageId);
       if (isHere(it) && (this.isReading || isLast)) this.#expire(0n, it.messageId);
     });
+    this.follow("blocks", () => this.#expire(0n, HIGHEST_ID));
     // No event announces the marks of other devices.
     this.follow("status", ({ status }) => status === "online" && this.#expire(0n, HIGHEST_ID));
     this.onClose(timeline.on("change", () => this.#followTimeline()));
@@ -87,10 +88,10 @@ export class ThreadSummaries extends RefreshedView {
   }
 }
 
-export function toSummary({ me }: ViewSource, thread: wire.Thread): ThreadSummary {
+export function toSummary({ me, blocks }: ViewSource, thread: wire.Thread): ThreadSummary {
   const { root, replies, lastReply, takesPart, unread, seenUpTo } = thread;
   const counts = { replies: Number(replies), unread: Number(unread) };
-  return { root, takesPart, seenUpTo, ...counts, lastReply: toMessage(lastReply, me?.id ?? 0n) };
+  return { root, takesPart, seenUpTo, ...counts, lastReply: blocks.apply(toMessage(lastReply, me?.id ?? 0n)) };
 }
 
 function contains(range: Range | undefined, id: bigint): boolean {

@@ -5,6 +5,7 @@ import { isGroup, max, toId } from "../ids.js";
 import { streamOf } from "../streams.js";
 import type { ChatEvents, Conversation, Entry, Id, Message, Operation, Page } from "../types.js";
 import type { PendingMessage, PendingOperation, Preview, StreamedMessage, Target } from "../types.js";
+import type { Blocks } from "./blocks.js";
 import type { ViewCache } from "./cache.js";
 import { operate, preview } from "./operations.js";
 import { readAhead } from "./read-ahead.js";
@@ -28,14 +29,15 @@ interface Scope {
 export class Timeline extends View {
   /** The id. A view that was opened by name learns it from the profile or from the first message. */
   conversation: bigint | undefined;
-  /** The loaded messages and notices, oldest first. */
-  entries: readonly Entry[] = [];
   /** Whether `loadOlder` can add more. */
   hasOlder = true;
   /** Whether `loadNewer` can add more. It is true while the view has left the newest entries. */
   hasNewer = false;
   /** Whether the app's backend has deleted the group while this view was open. It then has no entries. */
   isDeleted = false;
+  #entries: readonly Entry[] = [];
+  /** The result of `entries`, with what it was made of. */
+  #shown: { from: readonly Entry[]; blocks: Blocks; entries: readonly Entry[] } | undefined;
   readonly #name: string | undefined;
   readonly #arrivals: Entry[] = [];
   readonly #operations: Operation[] = [];
@@ -74,6 +76,7 @@ export class Timeline extends View {
     this.follow("message", (message) => this.#arrived(message));
     this.follow("group", (notice) => this.#arrived(notice));
     for (const name of ["edit", "delete", "reaction"] as const) this.follow(name, (it) => this.#operate(it));
+    this.follow("blocks", () => this.changed());
     this.follow("change", () => this.notify());
     this.onClose(client.streams.on("change", (conversation) => this.#streamed(conversation)));
     this.follow("sent", (sent) => this.#sent(sent));
@@ -94,11 +97,19 @@ export class Timeline extends View {
     void this.#showCopy();
   }
 
+  /** The loaded messages and notices, oldest first. */
+  get entries(): readonly Entry[] {
+    const [from, { blocks }] = [this.#entries, this.client];
+    if (this.#shown?.from !== from || this.#shown.blocks !== blocks)
+      this.#shown = { from, blocks, entries: blocks.ids ? from.map((it) => blocks.apply(it)) : from };
+    return this.#shown.entries;
+  }
+
   /** The messages that the server has refused, and then the unsent ones. */
   get pending(): PendingMessage[] {
     // A message's event can overtake its confirmation.
     const isStored = ({ clientId }: PendingMessage): boolean =>
-      this.entries.slice(-100).some((entry) => entry.kind === "message" && entry.clientId === clientId);
+      this.#entries.slice(-100).some((entry) => entry.kind === "message" && entry.clientId === clientId);
     const all = [...this.client.refused, ...this.client.pending];
     return all.filter((it) => this.#isHere(it) && this.#isInScope(it) && !isStored(it));
   }
@@ -107,9 +118,9 @@ export class Timeline extends View {
   get streams(): StreamedMessage[] {
     // A page can bring the finished message before its event does.
     const isStored = ({ sender, id }: StreamedMessage): boolean =>
-      this.entries.slice(-100).some((entry) => entry.sender === sender && streamOf(entry) === id);
+      this.#entries.slice(-100).some((entry) => entry.sender === sender && streamOf(entry) === id);
     const all = this.isDeleted ? [] : this.client.streams.in(this.conversation);
-    return all.filter((it) => this.#isInScope(it) && !isStored(it));
+    return all.filter((it) => this.#isInScope(it) && !isStored(it) && !this.client.blocks.hides(it));
   }
 
   /** The entries as they will be once the user's unsent edits, deletions and reactions have reached the server. */
@@ -144,7 +155,7 @@ export class Timeline extends View {
     // The messages from before the user's join are not unread.
     // A reply in a thread does not imply that the user has read the conversation.
     const isAnswer = ({ mine, thread }: Message): boolean => mine && thread === this.scope?.root;
-    const own = this.entries.filter((it) => (it.kind === "message" ? isAnswer(it) : this.#isJoin(it))).at(-1);
+    const own = this.#entries.filter((it) => (it.kind === "message" ? isAnswer(it) : this.#isJoin(it))).at(-1);
     const from = max(toId(seenUpTo), own?.id ?? 0n) || (await this.#findJoin().catch(() => 0n));
     await this.reveal(from);
     return this.entries.find((it) => it.kind === "message" && !it.mine && it.id > from);
@@ -159,7 +170,7 @@ export class Timeline extends View {
     const entry = this.entries.find((it) => it.id === id);
     if (entry?.kind === "message") return entry;
     if (this.loaded && !this.#quotes.has(id)) void this.#fetchQuote(id);
-    return this.#quotes.get(id);
+    return this.client.blocks.apply(this.#quotes.get(id));
   }
 
   /** Removes a refused message from `pending`. */
@@ -169,9 +180,9 @@ export class Timeline extends View {
 
   /** Forgets all but the newest entries, to bound the memory of a view that stays open. */
   trim(count: number): void {
-    const first = this.entries.at(-count);
-    if (!first || this.entries.length <= count || this.#loading) return;
-    this.entries = this.entries.slice(-count);
+    const first = this.#entries.at(-count);
+    if (!first || this.#entries.length <= count || this.#loading) return;
+    this.#entries = this.#entries.slice(-count);
     this.#pruneEarlier();
     this.#before = first.id;
     this.hasOlder = true;
@@ -180,9 +191,9 @@ export class Timeline extends View {
 
   /** @internal Forgets all but the oldest entries. */
   trimNewer(count: number): void {
-    const last = this.entries[count - 1];
-    if (!last || this.entries.length <= count || this.#loading) return;
-    this.entries = this.entries.slice(0, count);
+    const last = this.#entries[count - 1];
+    if (!last || this.#entries.length <= count || this.#loading) return;
+    this.#entries = this.#entries.slice(0, count);
     this.#pruneEarlier();
     this.#after = last.id;
     this.hasNewer = true;
@@ -200,7 +211,7 @@ export class Timeline extends View {
     if (entry.kind !== "notice" || (entry.change !== "removed" && entry.change !== "left")) return;
     if (!entry.members.some(({ id }) => id === this.client.me?.id)) return;
     if (entry.id <= this.#leftAt || entry.id < this.#before) return;
-    if (!this.scope && this.loaded && !this.entries.some((it) => it.groupSeq && !it.inboxSeq)) return;
+    if (!this.scope && this.loaded && !this.#entries.some((it) => it.groupSeq && !it.inboxSeq)) return;
     this.#leftAt = entry.id;
     this.#reload();
   }
@@ -254,7 +265,7 @@ export class Timeline extends View {
       around === undefined ? undefined : this.#page({ after: around }),
     ]);
     return () => {
-      this.entries = [];
+      this.#entries = [];
       this.#hasPaged = around !== undefined;
       this.#before = older.next ?? 0n;
       this.#extend([...older.items, ...(newer?.items ?? [])], newer?.next);
@@ -285,7 +296,7 @@ export class Timeline extends View {
     }
     if (!isAtEnd()) return;
     // A message that was just sent has no sequence number yet, and others may be missing below it.
-    const [epoch, last] = [this.#epoch, this.entries.filter((it) => it.inboxSeq || it.groupSeq).at(-1)];
+    const [epoch, last] = [this.#epoch, this.#entries.filter((it) => it.inboxSeq || it.groupSeq).at(-1)];
     const known = this.#operations.at(-1)?.sequence ?? 0n;
     const { items, next } = await this.#page({ after: last?.id ?? 0n }).catch((error: ChatError) => {
       if (error.code === ErrorCode.NOT_MEMBER) this.#reload();
@@ -294,7 +305,7 @@ export class Timeline extends View {
     for (const entry of items) this.#noteDeparture(entry);
     if (epoch !== this.#epoch || !isAtEnd() || this.#loading || items.length === 0) return;
     // A join changes which earlier entries the user may read.
-    const hasJoined = items.some((it) => this.#isJoin(it) && !this.entries.some(({ id }) => id === it.id));
+    const hasJoined = items.some((it) => this.#isJoin(it) && !this.#entries.some(({ id }) => id === it.id));
     if (hasJoined || (next !== undefined && !this.#hasPaged)) return this.#load(() => this.#open());
     this.#insert(items.filter(({ id }) => this.#isInRange(id)));
     for (const operation of this.#operations) if (operation.sequence > known) void this.#recount(operation);
@@ -332,7 +343,7 @@ export class Timeline extends View {
 
   /** Reads a message from a group's home again, because its page does not say whether it has counted this reaction. */
   async #recount({ kind, messageId: id }: Operation): Promise<void> {
-    const isLoaded = (): boolean => this.#earlier.has(id) && this.entries.some((entry) => entry.id === id);
+    const isLoaded = (): boolean => this.#earlier.has(id) && this.#entries.some((entry) => entry.id === id);
     if (kind !== "reaction" || !isLoaded()) return;
     if (this.#recounts.has(id)) return void this.#recounts.set(id, true);
     do {
@@ -346,12 +357,12 @@ export class Timeline extends View {
   }
 
   #pruneEarlier(): void {
-    this.#earlier = new Set(this.entries.map(({ id }) => id).filter((id) => this.#earlier.has(id)));
+    this.#earlier = new Set(this.#entries.map(({ id }) => id).filter((id) => this.#earlier.has(id)));
   }
 
   #save(): void {
     if (this.conversation !== undefined && this.loaded && !this.hasNewer && !this.isClosed && !this.isDeleted)
-      this.cache?.saveTimeline(this.conversation, this.entries);
+      this.cache?.saveTimeline(this.conversation, this.#entries);
   }
 
   async #fetchQuote(id: bigint): Promise<void> {
@@ -374,7 +385,8 @@ export class Timeline extends View {
     const entries = conversation !== undefined && (await this.cache?.timeline(conversation));
     if (!entries || this.loaded) return;
     if (this.#name !== undefined) this.client.learnName(this.#name, conversation);
-    Object.assign(this, { conversation, entries, loaded: true, isCached: true, hasOlder: false, error: undefined });
+    this.#entries = entries;
+    Object.assign(this, { conversation, loaded: true, isCached: true, hasOlder: false, error: undefined });
     this.changed();
   }
 
@@ -390,7 +402,8 @@ export class Timeline extends View {
     this.#arrivals.length = this.#operations.length = this.#confirmed.length = 0;
     this.#quotes.clear();
     this.#before = 0n;
-    Object.assign(this, { entries: [], hasOlder: true, hasNewer: false, loaded: false, isCached: false });
+    this.#entries = [];
+    Object.assign(this, { hasOlder: true, hasNewer: false, loaded: false, isCached: false });
     this.changed();
     void this.loadOlder();
   }
@@ -426,7 +439,7 @@ export class Timeline extends View {
     this.#noteDeparture(entry);
     // A page that was read before the join reached the inbox lacks the earlier history.
     const opensHistory = entry.kind === "notice" && (!entry.devices || !this.loaded) && this.#isJoin(entry);
-    if (opensHistory && entry.id >= this.#before && !this.entries.some(({ id }) => id === entry.id))
+    if (opensHistory && entry.id >= this.#before && !this.#entries.some(({ id }) => id === entry.id))
       return this.#reload();
     // The history may have been asked for a message before it reached the inbox.
     if (entry.kind === "message" && this.#quotes.get(entry.id) === null) {
@@ -454,7 +467,8 @@ export class Timeline extends View {
   #sent({ id, conversation, sentAt, pending }: ChatEvents["sent"]): void {
     if (this.#isHere(pending)) this.#adopt(conversation);
     const { me } = this.client;
-    if (!me || this.#arrivals.some((entry) => entry.id === id) || this.entries.some((entry) => entry.id === id)) return;
+    if (!me || this.#arrivals.some((entry) => entry.id === id) || this.#entries.some((entry) => entry.id === id))
+      return;
     const { content, text, thread, replyTo = thread, mentions, silent, clientId } = pending;
     this.#arrived({
       ...{ kind: "message", id, conversation, sentAt, content, text, replyTo, mentions, silent, clientId },
@@ -471,7 +485,7 @@ export class Timeline extends View {
   }
 
   #insert(arrivals: readonly Entry[]): void {
-    const entries = [...this.entries];
+    const entries = [...this.#entries];
     for (const arrival of arrivals) {
       let at = entries.length;
       while (at > 0 && (entries[at - 1] as Entry).id >= arrival.id) at--;
@@ -480,7 +494,7 @@ export class Timeline extends View {
       const entry = this.#operations.reduce<Entry | undefined>(operate, arrival);
       entries.splice(at, present ? 1 : 0, ...(entry ? [entry] : []));
     }
-    this.entries = entries;
+    this.#entries = entries;
     this.changed();
   }
 
@@ -488,7 +502,7 @@ export class Timeline extends View {
     const { conversation, messageId, mine, kind } = operation;
     if (conversation !== this.conversation) return;
     if (this.#operations.push(operation) > RECENT_EVENTS) this.#operations.shift();
-    this.entries = this.entries.flatMap((entry) => operate(entry, operation) ?? []);
+    this.#entries = this.#entries.flatMap((entry) => operate(entry, operation) ?? []);
     // A kept arrival can outlive the operation in the list above.
     const arrivals = this.#arrivals.splice(0).flatMap((entry) => operate(entry, operation) ?? []);
     this.#arrivals.push(...arrivals);

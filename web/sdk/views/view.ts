@@ -4,10 +4,12 @@ import type { Connection } from "../connection.js";
 import { Emitter } from "../emitter.js";
 import type { ChatError } from "../errors.js";
 import type { Streams } from "../streams.js";
+import type { Blocks } from "./blocks.js";
 import type { ChatEvents, Entry, Flags, Page, Profile, Target } from "../types.js";
 
 export interface ViewSource extends Connection {
   readonly streams: Streams;
+  readonly blocks: Blocks;
   history(
     conversation: bigint,
     options: { before?: bigint; after?: bigint; limit?: number },
