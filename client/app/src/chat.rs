@@ -306,14 +306,33 @@ impl Chat {
     /// the rest of the outbox for at most 5 s. The data is deleted even if the server cannot
     /// be reached. That is an error, and `finish_work` or the next sign-in then revokes the device. A device whose number
     /// the token fixes only loses its push subscription and its keys. Once the call has begun, it goes on even if it is
-    /// cancelled. It updates the recovery archive for at most 15 s, and an archive that still lacks messages is an error too.
+    /// cancelled.
+    ///
+    /// With a recovery key it first updates the archive, for at most 15 s. If that fails, the error is `Encryption`,
+    /// and the device stays signed in with all its data. A revoked device always deletes its data.
     pub async fn sign_out(&self) -> Result<(), ChatError> {
+        self.leave(false).await
+    }
+
+    /// Like `sign_out`, without the update of the recovery archive. The encrypted messages that it lacks are lost.
+    pub async fn discard_and_sign_out(&self) -> Result<(), ChatError> {
+        self.leave(true).await
+    }
+}
+
+impl Chat {
+    async fn leave(&self, discards: bool) -> Result<(), ChatError> {
         if *self.shared.mode.borrow() == Mode::Close {
             return Err(ChatError::Closed);
         }
         self.set_mode(Mode::Run);
         let shared = Arc::clone(&self.shared);
-        let task = RUNTIME.spawn(async move { sign_out::sign_out(&shared).await });
+        let task = RUNTIME.spawn(async move {
+            if !discards {
+                Box::pin(sign_out::archive(&shared)).await?;
+            }
+            sign_out::sign_out(&shared).await
+        });
         task.await.unwrap_or(Err(ChatError::Closed))
     }
 }

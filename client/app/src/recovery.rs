@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use chat_client::{Code, HistoryFrom, media::Upload};
 use chat_wire::{frame::MediaReference, ids::ConversationId, media::Address};
 use key::Key;
-pub(crate) use schedule::{awaits_own_messages, back_up_regularly, is_incomplete, is_outdated};
+pub(crate) use schedule::{
+    awaits_own_messages, back_up_regularly, is_incomplete, is_outdated, may_become_incomplete,
+};
 
 use crate::{
     error::{ChatError, Result},

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use chat_client::{Client, client::internal};
+use chat_client::{Client, Code, client::internal};
 use chat_proto::frame::{Body, KeyPackagesPut};
 use chat_wire::ids::{DeviceId, UserId};
 use serde::{Deserialize, Serialize};
@@ -31,12 +31,13 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a connected device goes on sending before it leaves.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it then waits for the last update of the recovery archive.
+/// How long it waits for the last update of the recovery archive.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// That update is repeated for the messages that arrive meanwhile. A busy group must not prevent a sign-out.
+const MAX_LAST_BACKUPS: u32 = 3;
 
 /// The code BAD_TOKEN has other causes too.
 const REVOKED: &str = "this device was revoked";
-const UNARCHIVED: &str = "the recovery archive lacks the newest encrypted messages of this device";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Departed {
@@ -184,22 +185,73 @@ pub(crate) async fn complete(
         if options.device.is_some_and(|it| it != departed.device) {
             continue;
         }
-        let (config, client_options, wrong_token) = options.for_client(user, departed.device)?;
-        let (client, _, welcomed) = internal::start(config, client_options, UserId(me)).await?;
-        tokio::select! {
-            error = wrong_token => return Err(error),
-            welcomed = welcomed => match welcomed {
-                // The answer to an earlier attempt was lost.
-                Err(error) if error.to_string().contains(REVOKED) => {}
-                welcomed => {
-                    welcomed?;
-                    leave(&client, departed.is_bound).await?;
-                }
-            },
-        }
+        leave_as(&departed, user, options).await?;
         SignOuts::finish(directory, &departed)?;
     }
     Ok(())
+}
+
+/// Lets a device that has signed out leave in a session of its own.
+async fn leave_as(departed: &Departed, user: &str, options: &ChatOptions) -> Result<()> {
+    let (config, client_options, wrong_token) = options.for_client(user, departed.device)?;
+    let me = UserId(departed.user);
+    let (client, _, welcomed) = internal::start(config, client_options, me).await?;
+    tokio::select! {
+        error = wrong_token => Err(error),
+        welcomed = welcomed => match welcomed {
+            // The answer to an earlier attempt was lost.
+            Err(error) if error.to_string().contains(REVOKED) => Ok(()),
+            welcomed => {
+                welcomed?;
+                leave(&client, departed.is_bound).await
+            }
+        },
+    }
+}
+
+/// Whether the server has revoked the device or its token, or has erased its user.
+fn is_revoked(error: &ChatError) -> bool {
+    let text = error.to_string();
+    error.has_code(Code::BadToken) && (text.contains("revoked") || text.contains("was erased"))
+}
+
+/// Updates the recovery archive before a sign-out, and fails if that would lose messages. A revoked device cannot
+/// update it, and must keep nothing.
+pub(crate) async fn archive(shared: &Shared) -> Result<()> {
+    // A database that cannot be read has no messages to lose.
+    let holds = |test: fn(&Db<'_>) -> Result<bool>| shared.store.read(test).unwrap_or(false);
+    if !holds(recovery::may_become_incomplete) {
+        return Ok(());
+    }
+    let updated = async {
+        let link = shared.online_soon().await?;
+        let sent = shared.store.wait(|db| {
+            Ok((db.queued_count()? == 0 && !recovery::awaits_own_messages(db)?).then_some(()))
+        });
+        drop(tokio::time::timeout(FLUSH_TIMEOUT, sent).await);
+        let archived = async {
+            for _ in (0..MAX_LAST_BACKUPS).take_while(|_| holds(recovery::is_incomplete)) {
+                Archive::read(shared, &link).await?.back_up().await?;
+            }
+            match holds(recovery::awaits_own_messages) {
+                true => Err(ChatError::offline("a sent message has not arrived yet")),
+                false => Ok(()),
+            }
+        };
+        tokio::time::timeout(ARCHIVE_TIMEOUT, Box::pin(archived))
+            .await
+            .unwrap_or_else(|_| Err(ChatError::offline("the update has not finished in time")))
+    };
+    match updated.await {
+        Err(error) if !is_revoked(&error) && holds(recovery::is_incomplete) => {
+            Err(ChatError::Encryption {
+                reason: format!(
+                    "the device stays signed in, because the recovery archive cannot be updated ({error}): try again, or call `discard_and_sign_out` to lose the encrypted messages that it lacks"
+                ),
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
@@ -227,14 +279,9 @@ pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
     shared.is_signing_out.store(true, Ordering::Relaxed);
     // A full disk must not keep the messages on the device.
     drop(record(true, true));
-    let lacks_messages = || shared.store.read(recovery::is_incomplete).unwrap_or(false);
     let left = async {
         let link = shared.online_soon().await?;
         drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
-        if lacks_messages() {
-            let archived = async { Archive::read(shared, &link).await?.back_up().await };
-            drop(tokio::time::timeout(ARCHIVE_TIMEOUT, Box::pin(archived)).await);
-        }
         link.stop_encrypting();
         // These would be lost with the session.
         drop(revoke_earlier(shared, &link.client).await);
@@ -246,45 +293,46 @@ pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
     shared.mode.send_replace(Mode::Close);
     shared.until(|it| it.status == Status::Closed).await;
     let lock = directory.lock().await?;
-    let loses_messages = lacks_messages();
     shared.store.close();
     directory.erase(&lock)?;
     record(false, left.is_err())?;
     or_missing(fs::remove_file(directory.0.join("lock")))?;
-    match left {
-        left if !loses_messages => left,
-        Ok(()) => Err(ChatError::Encryption {
-            reason: format!("the device has signed out, but {UNARCHIVED}"),
-        }),
-        Err(error) => Err(ChatError::offline(format!("{error}, and {UNARCHIVED}"))),
-    }
+    left
 }
 
-/// Cancels the uploads, and waits for the rest of the outbox, the deletions of files and the own messages that the archive needs.
+/// Cancels the uploads, and waits for the rest of the outbox and the deletions of files.
 async fn flush(shared: &Shared) -> Result<()> {
     shared.store.write(|db| {
         let mut unsent = db.unsent()?;
         unsent.retain(|it| !it.uploads.is_empty() || it.code.is_some());
-        unsent.iter().try_for_each(|it| db.dismiss(it, true))
+        unsent
+            .iter()
+            .try_for_each(|it| db.dismiss(it, !it.is_too_old()))
     })?;
-    let is_done = |db: &Db<'_>| {
-        let is_sent = db.queued_count()? == 0 && db.jobs()?.is_empty();
-        Ok((is_sent && !recovery::awaits_own_messages(db)?).then_some(()))
-    };
+    let is_done =
+        |db: &Db<'_>| Ok((db.queued_count()? == 0 && db.jobs()?.is_empty()).then_some(()));
     shared.store.wait(is_done).await
 }
 
+/// A revocation by another device also refuses the revoked one's tokens, which this device may share. So each device
+/// revokes itself, unless a token that fixes a number is involved, which two devices cannot share.
 async fn revoke_earlier(shared: &Shared, client: &Client) -> Result<()> {
-    let directory = &shared.store.directory;
+    let (directory, options) = (&shared.store.directory, shared.current_options());
     for departed in SignOuts::due(directory, shared.store.me, &shared.options)?
         .iter()
         .filter(|it| it.device != shared.device)
     {
-        match client
-            .revoke_device(DeviceId(departed.device))
-            .await
-            .map_err(ChatError::from)
-        {
+        let revoked = if departed.is_bound || options.device.is_some() {
+            let revoked = client.revoke_device(DeviceId(departed.device)).await;
+            revoked.map_err(ChatError::from)
+        } else {
+            Box::pin(leave_as(departed, &shared.name, &options)).await
+        };
+        match revoked {
+            // A refused token says nothing about the earlier device.
+            Err(error) if error.has_code(Code::TokenExpired) || error.has_code(Code::BadToken) => {
+                return Err(error);
+            }
             Err(error) if !error.is_final() => return Err(error),
             _ => SignOuts::finish(directory, departed)?,
         }

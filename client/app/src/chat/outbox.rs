@@ -81,7 +81,7 @@ impl Chat {
                     .filter(|it| it.failure.is_some() || it.stored.client_id().is_none());
                 let Some(item) = item else { return Ok(None) };
                 // Without the server's refusal, another copy of the app may have sent the file.
-                let is_unused = item.failure.is_none() || item.code.is_some();
+                let is_unused = item.failure.is_none() || item.code.is_some() && !item.is_too_old();
                 db.dismiss(&item, is_unused).map(|()| Some(item))
             })
             .await?;

@@ -27,6 +27,11 @@ pub(crate) fn is_incomplete(db: &Db<'_>) -> Result<bool> {
     Ok(db.setting::<Key>(KEY)?.is_some() && (db.has_changed_chunks()? || awaits_own_messages(db)?))
 }
 
+/// Whether the archive is incomplete, or the device has a recovery key and something left to send.
+pub(crate) fn may_become_incomplete(db: &Db<'_>) -> Result<bool> {
+    Ok(is_incomplete(db)? || db.setting::<Key>(KEY)?.is_some() && db.queued_count()? > 0)
+}
+
 /// Whether the archive will need an encrypted message that the server has accepted, and whose event has not arrived.
 pub(crate) fn awaits_own_messages(db: &Db<'_>) -> Result<bool> {
     if db.setting::<Key>(KEY)?.is_none() {

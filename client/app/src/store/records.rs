@@ -370,6 +370,11 @@ impl Edit {
 }
 
 impl Item {
+    /// Whether its refusal leaves open what became of an earlier attempt, which the server has forgotten.
+    pub(crate) fn is_too_old(&self) -> bool {
+        self.code == Some(chat_client::Code::TooOld.number().into())
+    }
+
     /// Makes the edit a part of the message.
     pub(crate) fn apply_edit(&mut self) -> Result<()> {
         let edited = self.edit.take().map(|it| it.of(&self.stored)).transpose()?;

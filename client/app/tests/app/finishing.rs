@@ -185,6 +185,33 @@ async fn a_sign_out_without_a_network_is_completed_by_background_work_or_the_nex
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_revocation_of_a_device_that_has_signed_out_offline_leaves_its_token_valid()
+-> Result<()> {
+    let world = World::start()?;
+    let relay = world.relay(100_000).await?;
+    let issued: serde_json::Value =
+        serde_json::from_str(&world.api("POST", "/users/ana/tokens", "{}")?)?;
+    let open = async || {
+        let address = format!("ws://{}", relay.address());
+        let options = ChatOptions::new(address, issued["token"].as_str().unwrap().to_owned());
+        let chat = world.open_with("ana", |it| *it = options).await?;
+        let settled = status(&chat, |it| *it != Status::Connecting).await?;
+        ensure!(settled == Status::Online, "{settled:?}");
+        Ok(chat)
+    };
+    let first = open().await?;
+    go_offline(&first, &relay).await?;
+    assert!(first.sign_out().await.is_err());
+    relay.set_down(false);
+    let second = open().await?;
+    assert!(second.finish_work(10_000).await?);
+    assert_eq!(devices(&world, "ana")?, 1);
+    second.suspend(0).await?;
+    drop(second);
+    open().await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_device_whose_number_is_fixed_leaves_its_groups_and_signs_in_again() -> Result<()> {
     let world = World::start()?;
     let open = async || world.open_with("ana", |it| it.device = Some(42)).await;

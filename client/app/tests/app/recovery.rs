@@ -1,7 +1,7 @@
 //! A recovery key restores encrypted history on a new phone. The TypeScript SDK's tests exchange archives with Rust.
 
 use anyhow::{Context as _, Result, ensure};
-use chat_app::{ChatError, FileInfo, GroupKind, RecoveryStatus, SendOptions};
+use chat_app::{ChatError, FileInfo, GroupKind, RecoveryStatus, SendOptions, Status};
 
 use crate::support::*;
 
@@ -232,19 +232,36 @@ async fn a_sign_out_archives_the_newest_messages_before_it_erases_them() -> Resu
 }
 
 #[tokio::test]
-async fn a_sign_out_reports_the_messages_that_it_could_not_archive() -> Result<()> {
+async fn a_sign_out_that_cannot_update_the_archive_erases_only_if_told_or_revoked() -> Result<()> {
     let world = World::start()?;
-    let ana = world.open("ana").await?;
-    let id = group(&ana, &[], GroupKind::Encrypted).await?;
+    let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);
+    let id = group(&ana, &["ben"], GroupKind::Encrypted).await?;
     ana.create_recovery_key().await?;
+    ben.create_recovery_key().await?;
     world.api("PATCH", "/permissions", r#"{"upload": false}"#)?;
     eventually(async || {
         post(&ana, id, "a note").await?;
-        ensure!(ana.back_up_history().await.is_err());
+        ensure!(ana.back_up_history().await.is_err() && ben.back_up_history().await.is_err());
         Ok(())
     })
     .await?;
-    let error = ana.sign_out().await.unwrap_err().to_string();
-    assert!(error.contains("but the recovery archive lacks"), "{error}");
+    for chat in [&ana, &ben] {
+        let refused = chat.sign_out().await;
+        let is_refused = matches!(&refused, Err(ChatError::Encryption { reason }) if reason.contains("stays signed in"));
+        assert!(is_refused, "{refused:?}");
+    }
+    post(&ana, id, "still here").await?;
+    last_is(&ben, id, "still here").await?;
+    ana.discard_and_sign_out().await?;
+    assert_eq!(std::fs::read_dir(world.path("ana"))?.count(), 0);
+
+    let device = ben.devices().await?[0].id;
+    world.api("DELETE", &format!("/users/ben/devices/{device}"), "")?;
+    status(&ben, |it| matches!(it, Status::Stopped { .. })).await?;
+    assert!(matches!(
+        ben.sign_out().await,
+        Err(ChatError::Refused { .. })
+    ));
+    assert!(matches!(ben.outbox().await, Err(ChatError::Closed)));
     Ok(())
 }
