@@ -30,12 +30,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         if let Some(What::Message(message)) = event.what
             && let Some(Kind::Text(text)) = message.content.and_then(|content| content.kind)
         {
-            // The reply is in the queue file when `send` returns, so the cursor can be saved.
             let to = ConversationId(event.conversation).into();
-            client.send(to, Content::text(&text)).await?;
+            let queued = client.send(to, Content::text(&text)).await?;
+            // The reply is in the queue file, so the cursor can be saved.
             fs::write("echo.json.new", serde_json::to_vec(&client.state())?)?;
             fs::rename("echo.json.new", "echo.json")?;
             println!("{} wrote {text:?}", event.sender_name);
+            if let Err(error) = queued.await {
+                eprintln!("the reply was not sent: {error}");
+            }
         }
     }
     Ok(())

@@ -447,6 +447,7 @@ impl Client {
 
 /// A queued message. Await it for SENT. Dropping it does not cancel the message.
 #[derive(Debug)]
+#[must_use = "the message is only queued: await this to learn whether the server has accepted it"]
 pub struct Pending {
     id: ClientId,
     answered: oneshot::Receiver<Result<frame::Sent, SendError>>,

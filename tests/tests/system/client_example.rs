@@ -80,6 +80,7 @@ async fn the_bot_of_the_rust_guide_replies_and_resumes_after_a_kill() -> anyhow:
     for text in ["one", "two"] {
         alice
             .send(Target::name("echo"), Content::text(text))
+            .await?
             .await?;
         let mut bot = tokio::process::Command::new(binary("examples/echo")?)
             .arg(node.websocket())

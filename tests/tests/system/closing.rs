@@ -31,7 +31,10 @@ async fn a_mark_and_an_ack_right_before_the_close_arrive() -> Result<()> {
     config.auto_ack = false;
     let (bob, mut bob_events) = Client::connect(config).await?;
     let mut receive = async || {
-        alice.send(Target::name("bob"), Content::text("hi")).await?;
+        alice
+            .send(Target::name("bob"), Content::text("hi"))
+            .await?
+            .await?;
         next(&mut bob_events, variant!(Incoming::Event)).await
     };
     let seen = receive().await?;
