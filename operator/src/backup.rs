@@ -20,12 +20,12 @@ use crate::{
     build::buckets::destination_hash,
     cluster::Cluster,
     crd::{Backup, BackupStatus, CompletedBackup, FailedBackup, VerifiedBackup},
-    object::BACKUP_DESTINATION,
+    object::{BACKUP_DESTINATION, hash},
     observed::Observed,
     validate::{Finding, Verdict, shorten},
 };
 
-/// The pause after a failure, until the operator tries again to take a scheduled backup.
+/// The pause after a failure, until the operator tries again to take a backup.
 const RETRY_AFTER: SignedDuration = SignedDuration::from_mins(10);
 /// Within a century, every date falls on every weekday in this many years.
 const CALENDAR_CYCLE_YEARS: i32 = 28;
@@ -102,11 +102,73 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupReques
         .filter(|label| jobs.last_attempt.iter().all(|it| it.label != *label));
     let schedule = Schedule::of(spec).filter(|_| !may_lack_its_data(observed));
     let scheduled = || scheduled_label(&schedule?, jobs, observed.now);
-    Some(BackupRequest {
-        label: requested.or_else(scheduled)?,
+    Some(request(spec, requested.or_else(scheduled)?))
+}
+
+fn request(spec: &Backup, label: String) -> BackupRequest {
+    BackupRequest {
+        label,
         keep_last: Some(spec.retention.count.map_or(0, i32::unsigned_abs)),
         max_age_s: Some(spec.retention.age.as_deref().and_then(seconds).unwrap_or(0)),
-    })
+    }
+}
+
+/// What the backup before a finalization still needs. It is the only way back to the earlier version.
+pub(crate) enum LastBackup {
+    Start(BackupRequest),
+    Wait,
+    /// The attempt has failed with this error, and the next one is not due yet.
+    Failed(String),
+}
+
+/// `None` if that backup exists, or if the cluster cannot take one before it is finalized at `level`.
+pub(crate) fn before_finalization(
+    cluster: &Cluster,
+    observed: &Observed,
+    level: u32,
+) -> Option<LastBackup> {
+    let spec = cluster.spec.backup.as_ref()?;
+    let (Some(report), Some(_)) = (&observed.backups, &observed.placement) else {
+        return Some(LastBackup::Wait);
+    };
+    if report.read_only.is_some()
+        || may_lack_its_data(observed)
+        || blocker(cluster, observed).is_some()
+    {
+        return None;
+    }
+    // A rollback replaces the pods, so the backup of an earlier attempt to upgrade does not count.
+    let pods = observed.members.iter().filter_map(|it| it.pod.as_ref());
+    let pods = hash(&pods.map(|it| it.metadata.uid.clone()).collect());
+    let label = format!("before feature level {level} ({pods})");
+    let (jobs, is_own) = (&report.status, |job: &&BackupJob| {
+        job.label.starts_with(&label)
+    });
+    if jobs.last_success.as_ref().filter(is_own).is_some() {
+        return None;
+    }
+    if (jobs.job.iter()).any(|it| it.state == BackupJobState::Running)
+        || due(cluster, observed).is_some()
+    {
+        return Some(LastBackup::Wait);
+    }
+    let label = match jobs.last_attempt.as_ref().filter(is_own) {
+        Some(failed) if !is_retry_due(failed, observed.now) => {
+            return Some(LastBackup::Failed(shorten(
+                failed.error.as_deref().unwrap_or_default(),
+            )));
+        }
+        Some(failed) => format!("{label}, retry of job {}", failed.number),
+        None => label.clone(),
+    };
+    let mut request = request(spec, label);
+    // An upgrade must not displace one of the regular backups.
+    request.keep_last = request.keep_last.map(|it| it + u32::from(it > 0));
+    Some(LastBackup::Start(request))
+}
+
+fn is_retry_due(failed: &BackupJob, now: Timestamp) -> bool {
+    now.duration_since(time_of(failed.ended_ms.unwrap_or(failed.started_ms))) >= RETRY_AFTER
 }
 
 /// Whether the cluster started empty beside the backups of another. Its first backup would make `latest` ambiguous.
@@ -148,8 +210,7 @@ fn scheduled_label(
     let Some(failed) = jobs.last_attempt.as_ref().filter(covers) else {
         return Some(label);
     };
-    let ended = time_of(failed.ended_ms.unwrap_or(failed.started_ms));
-    (now.duration_since(ended) >= RETRY_AFTER).then(|| format!("retry of job {}", failed.number))
+    is_retry_due(failed, now).then(|| format!("retry of job {}", failed.number))
 }
 
 /// Why the nodes cannot take a backup yet.

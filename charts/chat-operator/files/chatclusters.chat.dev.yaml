@@ -1844,7 +1844,7 @@ spec:
                       type: string
                     type: array
                   nativePreview:
-                    description: Whether APNs and FCM notifications show the start of the text, which the providers can then read. The default is true.
+                    description: Whether APNs and FCM notifications show the start of the text, which the providers can then read. The default is false, and true before chatd 0.1.7.
                     nullable: true
                     type: boolean
                   vapidKeySecretRef:
@@ -2199,7 +2199,7 @@ spec:
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('10m')
                   finalize:
                     default: Automatic
-                    description: When an upgrade is finalized, which enables new data formats and rules out a downgrade. `Automatic` finalizes as soon as all pods are healthy on the new version. `Manual` waits for `chatctl cluster finalize`, or for a change to `Automatic`. A change restarts no pod.
+                    description: When an upgrade is finalized, which enables new data formats and rules out a downgrade. `Automatic` finalizes when all pods are healthy on the new version, and with `backup` takes a backup first. `Manual` waits for `chatctl cluster finalize`, or for a change to `Automatic`. A change restarts no pod.
                     enum:
                     - Automatic
                     - Manual

@@ -105,7 +105,7 @@ pub struct Push {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 200))]
     pub credentials: Vec<PushCredentials>,
-    /// Whether APNs and FCM notifications show the start of the text, which the providers can then read. The default is true.
+    /// Whether APNs and FCM notifications show the start of the text, which the providers can then read. The default is false, and true before chatd 0.1.7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub native_preview: Option<bool>,
 }

@@ -287,7 +287,7 @@ pub struct Update {
     /// Any change of this text starts a rolling restart. The current time is the usual value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarted_at: Option<String>,
-    /// When an upgrade is finalized, which enables new data formats and rules out a downgrade. `Automatic` finalizes as soon as all pods are healthy on the new version. `Manual` waits for `chatctl cluster finalize`, or for a change to `Automatic`. A change restarts no pod.
+    /// When an upgrade is finalized, which enables new data formats and rules out a downgrade. `Automatic` finalizes when all pods are healthy on the new version, and with `backup` takes a backup first. `Manual` waits for `chatctl cluster finalize`, or for a change to `Automatic`. A change restarts no pod.
     pub finalize: FinalizeMode,
 }
 

@@ -395,3 +395,22 @@ async fn a_related_cluster_that_writes_to_the_same_buckets_is_reported() {
     rig.assert_condition("BucketsShared", "True RelatedClusterRuns", "00c0ffee");
     assert!(rig.has_event("RelatedClusterRuns", "00c0ffee"));
 }
+
+#[tokio::test]
+async fn an_upgrade_is_finalized_only_after_a_backup_that_displaces_no_other() {
+    let mut rig = daily(json!({"retention": {"count": 7}})).await;
+    end_backup(&mut rig, None).await;
+    rig.change(json!({"version": "next"})).await;
+    assert_eq!(rig.condition("Progressing"), "True BackingUp");
+    assert_eq!(rig.world().backup_requests[1].keep_last, Some(8));
+
+    end_backup(&mut rig, Some("the bucket is full")).await;
+    rig.assert_condition("Progressing", "False BackupFailed", "the bucket is full");
+    rig.after_minutes(10).await;
+    assert!(labels(&rig)[2].ends_with("retry of job 2"));
+    assert_eq!(rig.status()["featureLevel"], 3);
+
+    end_backup(&mut rig, None).await;
+    assert_eq!(rig.status()["featureLevel"], 4);
+    assert_eq!(labels(&rig).len(), 3);
+}

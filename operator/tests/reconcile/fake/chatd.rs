@@ -13,7 +13,7 @@ use super::{Fake, Key, World, key, text};
 
 /// A process accepts clients after one tick, and has caught up after this many.
 const CATCH_UP_TICKS: u32 = 3;
-/// The feature level of every image but the one with the tag `old`.
+/// The feature level of every image but those with the tags `old` and `next`.
 pub(super) const LEVEL: u32 = 3;
 const STORED_BYTES: u64 = 4 << 30;
 
@@ -252,7 +252,7 @@ impl World {
             .values()
             .map(|it| it.volume.clone())
             .collect();
-        let is_fit = |it: &Process| it.supported_level == LEVEL && self.others_are_healthy(it);
+        let is_fit = |it: &Process| it.supported_level >= LEVEL && self.others_are_healthy(it);
         if !self.processes.values().all(is_fit) {
             let harm = "the upgrade was finalized while a node was old or unhealthy";
             self.violations.push(harm.into());
@@ -320,7 +320,7 @@ impl Nodes for Fake {
         let answer = self.ask(node, None, |world, process| {
             world
                 .node_placement(process)
-                .filter(|_| process.supported_level == LEVEL)
+                .filter(|_| process.supported_level >= LEVEL)
                 .cloned()
         });
         Box::pin(async { answer.await?.ok_or_else(|| "no such route".to_owned()) })

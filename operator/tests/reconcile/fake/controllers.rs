@@ -267,8 +267,11 @@ impl World {
             .or_default()
             .cluster
             .is_some();
-        let is_old = text(&pod["spec"]["containers"][0]["image"]).ends_with(":old");
-        let supported_level = if is_old { 0 } else { LEVEL };
+        let supported_level = match text(&pod["spec"]["containers"][0]["image"]).rsplit_once(':') {
+            Some((_, "old")) => 0,
+            Some((_, "next")) => LEVEL + 1,
+            _ => LEVEL,
+        };
         if self.volumes[&volume].level > supported_level {
             let harm = format!("{} got an image that cannot open its data", pod_key.2);
             self.violations.push(harm);

@@ -91,7 +91,7 @@ impl World {
             ..ShardPlacement::default()
         });
         let mut placement = Placement {
-            revision: u64::from(self.volumes[first].level == LEVEL),
+            revision: u64::from(self.volumes[first].level >= LEVEL),
             replication,
             nodes: request.nodes.iter().map(node).collect(),
             shards: shards.collect(),
