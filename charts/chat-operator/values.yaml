@@ -36,6 +36,11 @@ crds:
   # Keep the CRD on uninstall. Deleting the CRD deletes every ChatCluster and its pods.
   keep: true
 
+claimProtection:
+  # Refuse to delete a member's claim, or its namespace, unless that has the annotation
+  # chat.dev/allow-deletion=true. This installs two ValidatingAdmissionPolicies.
+  enabled: true
+
 rbac:
   # Create the operator's roles and bindings.
   create: true

@@ -180,8 +180,16 @@ impl Harness {
             }
         }
         for namespace in std::mem::take(&mut self.namespaces) {
-            let line = format!("delete namespace {namespace} --wait=false --ignore-not-found");
-            self.kube.kubectl(&line)?;
+            let namespace = format!("namespace {namespace}");
+            // A scenario may have deleted it, and then it may vanish at any time.
+            if let Err(error) = self.kube.delete_protected(&namespace, "--wait=false")
+                && !self
+                    .kube
+                    .kubectl(&format!("get {namespace} --ignore-not-found"))?
+                    .is_empty()
+            {
+                return Err(error);
+            }
         }
         Ok(())
     }

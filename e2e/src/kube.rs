@@ -74,6 +74,12 @@ impl Kube {
         output(&mut self.kubectl_command(line), "").with_context(|| format!("kubectl {line}"))
     }
 
+    /// Deletes claims or a namespace, such as `pvc data-chat-0`, which the operator's chart protects.
+    pub(crate) fn delete_protected(&self, objects: &str, flags: &str) -> Result<()> {
+        self.kubectl(&format!("annotate {objects} chat.dev/allow-deletion=true"))?;
+        self.kubectl(&format!("delete {objects} {flags}")).map(drop)
+    }
+
     pub(crate) fn helm(&self, line: &str) -> Result<String> {
         output(self.command("helm").args(line.split_whitespace()), "")
             .with_context(|| format!("helm {line}"))

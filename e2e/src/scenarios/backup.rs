@@ -139,8 +139,10 @@ pub(super) fn back_up(chat: &Chat) -> Result<String> {
 
 pub(super) fn delete_namespace(chat: &Chat) -> Result<()> {
     let (name, timeout) = (&chat.kube.namespace, TIMEOUT.as_secs());
-    let line = format!("delete namespace {name} --timeout={timeout}s");
-    chat.kube.kubectl(&line).map(drop)
+    chat.kube.delete_protected(
+        &format!("namespace {name}"),
+        &format!("--timeout={timeout}s"),
+    )
 }
 
 /// Restores a cluster, and checks its histories and that it accepts new messages.

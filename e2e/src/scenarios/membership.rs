@@ -270,10 +270,8 @@ impl Run<'_> {
     fn delete_claim(&self) -> Result<()> {
         let (mut survivors, before) = (self.chat.pods()?, self.node_ids()?);
         let victim = survivors.remove(1);
-        self.chat.kube.kubectl(&format!(
-            "delete persistentvolumeclaim data-{} --wait=false",
-            victim.name
-        ))?;
+        let claim = format!("pvc data-{}", victim.name);
+        self.chat.kube.delete_protected(&claim, "--wait=false")?;
         self.follow(|nodes| replaced(&before, nodes) == 1)?;
         self.chat.expect_untouched(&survivors)
     }

@@ -121,7 +121,7 @@ pub(super) fn restored(harness: &mut Harness) -> Result<()> {
     chat.wait_rolled(&pods)?;
     for pod in ["chat-2", "chat-1"] {
         chat.wait_for("QuorumSpread", false, &format!("{pod} run in"))?;
-        kube.kubectl(&format!("delete pvc data-{pod} --wait=false"))?;
+        kube.delete_protected(&format!("pvc data-{pod}"), "--wait=false")?;
         eventually("the pod to move", || {
             let has_moved = chat
                 .healthy()?

@@ -3,7 +3,11 @@
 use anyhow::{Context as _, Result, ensure};
 use chat_tests::node::workspace;
 
-use crate::{chat::Chat, harness::Harness, kube::output};
+use crate::{
+    chat::Chat,
+    harness::Harness,
+    kube::{eventually, output},
+};
 
 pub(super) fn run(harness: &mut Harness) -> Result<()> {
     let readme = std::fs::read_to_string(workspace().join("README.md"))?;
@@ -23,6 +27,17 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     }
     let chat = Chat::new(&kube, "chat");
     chat.wait_healthy()?;
+    for objects in [
+        "pvc --all".to_owned(),
+        format!("namespace {}", kube.namespace),
+    ] {
+        eventually("the deletion of the data to be refused", || {
+            let answer = kube.kubectl(&format!("delete {objects} --dry-run=server"));
+            let answer = answer.unwrap_or_else(|error| format!("{error:#}"));
+            ensure!(answer.contains("chat.dev/allow-deletion=true"), "{answer}");
+            Ok(())
+        })?;
+    }
     harness.clients(&chat)?.finish().map(drop)
 }
 

@@ -25,7 +25,7 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     chat.wait_healthy()?;
     let cluster_id = chat.get()?["status"]["clusterId"].take();
 
-    kube.kubectl("delete pvc data-chat-0 data-chat-2 --wait=false")?;
+    kube.delete_protected("pvc data-chat-0 data-chat-2", "--wait=false")?;
     kube.kubectl("delete pod chat-0 chat-2 --grace-period=1 --ignore-not-found")?;
     chat.wait_for("Ready", false, "")?;
 

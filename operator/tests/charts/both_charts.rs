@@ -59,7 +59,9 @@ fn every_object_has_its_namespace_and_the_common_labels() {
             let (kind, metadata) = (text(&object["kind"]), &object["metadata"]);
             assert_eq!(metadata["labels"]["cost-center"], "42", "{kind}");
             assert_eq!(metadata["labels"]["app.kubernetes.io/name"], chart);
-            let global = kind.starts_with("ClusterRole") || kind == "CustomResourceDefinition";
+            let global = kind.starts_with("ClusterRole")
+                || kind.starts_with("ValidatingAdmissionPolicy")
+                || kind == "CustomResourceDefinition";
             let namespace = (!global).then_some(NAMESPACE);
             assert_eq!(metadata["namespace"].as_str(), namespace, "{kind}");
         }

@@ -143,3 +143,25 @@ fn the_operator_may_delete_every_kind_that_it_owns() {
         }
     }
 }
+
+/// The scenario `quick-start` shows what the policies refuse.
+#[test]
+fn the_protection_of_claims_exempts_the_operator_and_covers_only_its_namespace() {
+    let Some(helm) = Helm::find() else { return };
+    let values = json!({"watchNamespace": "shop", "serviceAccount": {"name": "own"}});
+    let objects = helm.render(OPERATOR, &values);
+    let claims = &objects.all("ValidatingAdmissionPolicy")[0]["spec"];
+    let exemption = text(&claims["matchConditions"][0]["expression"]);
+    assert!(exemption.ends_with(&format!("'system:serviceaccount:{NAMESPACE}:own'")));
+    let bindings = objects.all("ValidatingAdmissionPolicyBinding");
+    assert_eq!(bindings.len(), 2);
+    for binding in bindings {
+        let selector = &binding["spec"]["matchResources"]["namespaceSelector"];
+        assert_eq!(
+            selector["matchLabels"]["kubernetes.io/metadata.name"],
+            "shop"
+        );
+    }
+    let off = helm.render(OPERATOR, &json!({"claimProtection": {"enabled": false}}));
+    assert!(off.all("ValidatingAdmissionPolicy").is_empty());
+}
