@@ -98,7 +98,7 @@ push: {}
 #      name: push-keys
 #      key: fcm.json
 #  nativeApps: [default]
-#  nativePreview: true
+#  nativePreview: false
 
 # The built-in web chat, on the client port.
 web: {}

@@ -15,6 +15,3 @@ topology:
 # The volumes are sized for this retention, which deletes older messages for good.
 # retention:
 #   age: 30d
-settings:
-  logging:
-    audit: stderr

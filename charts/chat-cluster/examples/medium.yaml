@@ -8,6 +8,3 @@ resources:
     memory: 4Gi
 storage:
   size: 200Gi
-settings:
-  logging:
-    audit: stderr
