@@ -1,2 +1,2 @@
 /*! Generated from web/page. */
-import{n}from"./rolldown-runtime.js";import{A as t,O as e,Tt as r,k as i,wt as a}from"./chat.js";var o=n({download:()=>c});async function s(n,e,o={}){return e instanceof Blob||r(a.INVALID_ARGUMENT,`the file must be a Blob or a File`),t(n,o.signal,t=>i(n,e,o,t))}async function c(n,r,{signal:i}={}){return t(n,i,t=>e(n,r,t))}export{o as n,s as r,c as t};
+import{n}from"./rolldown-runtime.js";import{D as t,O as e,k as r,ln as i,sn as a}from"./chat.js";var o=n({download:()=>c});async function s(n,t,o={}){return t instanceof Blob||i(a.INVALID_ARGUMENT,`the file must be a Blob or a File`),r(n,o.signal,r=>e(n,t,o,r))}async function c(n,e,{signal:i}={}){return r(n,i,r=>t(n,e,r))}export{o as n,s as r,c as t};

@@ -1,0 +1,2 @@
+/*! Generated from web/page. */
+import{H as e,I as t,J as n,K as r,L as i,Y as a,q as o}from"./chat.js";async function s(s,c){for(let[l,u]of c.all(r)){let d=await s.settings.storage.load(n),f=o.flatMap(e=>a(d,e)).filter(e=>e.id!==l),p=new Set(f.flatMap(e).flatMap(e=>[e.url,e.thumbnailUrl].map(t)));for(let e of JSON.parse(u).map(BigInt))p.has(e)||await s.request({case:`mediaDelete`,value:{id:e}},`done`).catch(i);s.status!==`closed`&&c.set(r+l,void 0)}}export{s as deleteDiscarded};
