@@ -430,9 +430,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.#deleting = this.#deleting
       .then(async () => {
         if (this.status !== "online" || this.records.all(DISCARDED_PREFIX).length === 0) return;
-        const { deleteDiscarded } = await import("./engine/discarded.js");
+        const { deleteDiscarded } = await import("./discarded.js");
         await this.#stored;
-        await deleteDiscarded(this, this.records);
+        await deleteDiscarded(this, this.#settings.storage, this.records);
       })
       .catch(() => undefined);
   }

@@ -20,7 +20,7 @@ import { search } from "../sdk/search.js";
 import { chatctl } from "./support/chatctl.js";
 import { device, filesWith, LOCKED, reads } from "./support/encrypted.js";
 import { CHATD, Server, temporaryDirectory } from "./support/server.js";
-import { collect, eventually, numbered, PATIENCE_MS, texts, until } from "./support/waiting.js";
+import { eventually, numbered, PATIENCE_MS, texts, until } from "./support/waiting.js";
 import { wiretap } from "./support/wiretap.js";
 
 const server = await Server.start();

@@ -68,7 +68,7 @@ test("an erased user's messages leave the storage, the views' copies and the arc
   await backUpHistory(ana);
   await ana.close();
   const other = await server.user("ana");
-  await server.api("POST", "users/bo/erasures", {});
+  await server.api("POST", "users/bo/erasures", { messages: true });
   for (const group of [id, plain.id])
     await until("it is erased", async () =>
       (await other.history(group)).items.some((it) => it.kind === "message" && it.deleted),

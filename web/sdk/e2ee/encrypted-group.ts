@@ -267,10 +267,15 @@ export class EncryptedGroup {
     } else if (stored) {
       // An earlier version of the SDK has stored replies without their thread.
       if (stored.what.case === "message" && what.case === "message") stored.what.value.thread = what.value.thread;
-      return { ...stored, inboxSeq };
+      return asDecrypted({ ...stored, inboxSeq });
     }
     return unreadable(event);
   }
+}
+
+/** Marks an event for the views, which hide a blocked user only in plain groups. */
+export function asDecrypted(event: Event): Event {
+  return Object.assign(event, { isDecrypted: true });
 }
 
 /** A stored notice without the names or picture that the server's copy lacks, because an erasure has removed them. */

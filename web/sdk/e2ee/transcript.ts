@@ -55,7 +55,7 @@ export class Transcript {
         operation.kind.value.mentions = what.value.mentions;
       }
     }
-    return event && Object.assign(event, { isDecrypted: true });
+    return event;
   }
 
   async reactors(id: bigint): Promise<Reactor[]> {

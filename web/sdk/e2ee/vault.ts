@@ -14,7 +14,7 @@ import type { Queued } from "../storage/records.js";
 import { changeMembers, createGroup, readDevices, repair, requestKeys, resetGroup } from "./commits.js";
 import { deviceOf, groupIdOf, isSameDevice, safetyNumber, serverEpoch } from "./conventions.js";
 import { openDirect } from "./direct.js";
-import { EncryptedGroup, groupKey, type Context, type StoredGroup } from "./encrypted-group.js";
+import { asDecrypted, EncryptedGroup, groupKey, type Context, type StoredGroup } from "./encrypted-group.js";
 import { isUpdateDue } from "./group-record.js";
 import { Identity } from "./identity.js";
 import { unreadable, type Receiver } from "./receiver.js";
@@ -336,7 +336,8 @@ class Vault implements Cipher {
       hidden.length > 0 && (row.unread === BigInt(hidden.length) || (lastShown > 0n && lastShown <= row.seenUpTo));
     if (isRead) this.host.markSeen(group.id, hidden.reduce(max));
     row.unread = isRead ? 0n : max(row.unread - BigInt(hidden.length), 0n);
-    row.lastEvent = isEntry ? shown : await group.transcript.get(lastShown);
+    const last = isEntry ? shown : await group.transcript.get(lastShown);
+    row.lastEvent = last && asDecrypted(last);
   }
 
   async #call(call: Call): Promise<Answers[Call["type"]]> {

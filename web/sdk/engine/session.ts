@@ -82,7 +82,12 @@ export class Session {
   #probeTimer: ReturnType<typeof setTimeout> | undefined;
 
   /** `onPush` gets every frame that answers no request, beginning with WELCOME. */
-  constructor(Socket: SocketConstructor, readonly url: string, hello: BodyInit, onPush: (body: Body) => void) {
+  constructor(
+    Socket: SocketConstructor,
+    readonly url: string,
+    hello: BodyInit,
+    onPush: (body: Body) => void,
+  ) {
     const helloBytes = encode(hello);
     this.#onPush = onPush;
     this.ended = new Promise((resolve) => (this.#resolveEnded = resolve));
