@@ -131,7 +131,7 @@ test("a sign-out asks before it erases messages that the archive lacks", { skip:
   const phone = await device(server, "eve", { storage });
   await createRecoveryKey(phone);
   await putRecord(page, RECOVERY_KEY, (await storage.load()).get(RECOVERY_KEY) ?? assert.fail());
-  await page.route("**/v1/media/**", (route) => route.fulfill({ status: 403 }));
+  await page.route("**/v1/media/**", (route) => route.fulfill({ status: 400 }));
   const { id } = await createEncryptedGroup(phone, "Notes");
   await phone.send(id, "the only copy");
   await page.getByRole("link", { name: /the only copy/ }).waitFor();
