@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use chat_client::{
     Client, DetailedEvent, EventDetails, Events, Extras, Incoming, Start,
-    frame::{PresenceState, Receipt},
+    frame::{Event, PresenceState, Receipt, content::Kind, event::What},
     ids::{ConversationId, MsgId},
 };
 use clap::Args;
@@ -33,6 +33,9 @@ pub(crate) struct Options {
     /// Exit after this many events.
     #[arg(long, value_name = "N", value_parser = crate::options::count::<u64>)]
     count: Option<u64>,
+    /// Count only the messages with exactly this text for --count.
+    #[arg(long, value_name = "TEXT", requires = "count")]
+    text: Option<String>,
     /// Fail with exit code 6 unless --count events arrive within this time after connecting.
     #[arg(
         long,
@@ -133,7 +136,8 @@ async fn follow(
         )
         .await?;
         if let Incoming::Event(event) | Incoming::ChannelEvent(event) = &incoming {
-            printed += 1;
+            let has_wanted_text = |it: &String| has_text(event, it);
+            printed += u64::from(options.text.as_ref().is_none_or(has_wanted_text));
             if options.mark_seen {
                 client.mark(ConversationId(event.conversation), event.msg_id);
             }
@@ -150,6 +154,14 @@ async fn follow(
         }
     }
     device.save(client.state())
+}
+
+fn has_text(event: &Event, wanted: &str) -> bool {
+    let Some(What::Message(message)) = &event.what else {
+        return false;
+    };
+    let kind = message.content.as_ref().and_then(|it| it.kind.as_ref());
+    matches!(kind, Some(Kind::Text(text)) if text == wanted)
 }
 
 async fn show(

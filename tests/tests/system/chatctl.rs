@@ -56,6 +56,18 @@ fn listen_within_fails_unless_a_new_message_arrives() -> anyhow::Result<()> {
     chatctl(&node, "alice", &["send", "bob", "later"])?;
     let received = chatctl(&node, "bob", &["listen", "--count=1", "--within=60"])?;
     ensure_contains!(received, "alice: later");
+    let both = chatctl(
+        &node,
+        "bob",
+        &[
+            "listen",
+            "--all",
+            "--count=1",
+            "--text=later",
+            "--within=60",
+        ],
+    )?;
+    ensure_contains!(both, "alice: earlier", "alice: later");
     Ok(())
 }
 
