@@ -23,6 +23,8 @@ use super::{
 use crate::{failure::Failure, output, server_api::Api};
 
 pub(super) const USERS: &str = "u";
+/// The users whom the import bans.
+pub(super) const BANS: &str = "b";
 pub(super) const GROUPS: &str = "g";
 /// By conversation, time and position in the input.
 pub(super) const MESSAGES: &str = "m";
@@ -359,6 +361,11 @@ impl<'a> Plan<'a> {
         self.parts += 1;
         let key = format!("{PARTS}{:010x}", self.parts);
         self.spool.put(&key, &(place, part)).map(drop)
+    }
+
+    /// Notes a user whom the source has deactivated.
+    pub(super) fn ban(&mut self, user: &Name) -> Result<(), Failure> {
+        self.spool.put(&format!("{BANS}{}", user.0), user).map(drop)
     }
 
     /// Lets the server validate the records, and names those that it would refuse.

@@ -192,9 +192,18 @@ fn read_users(
     }
     // Whoever signs in with a name is its active user.
     users.sort_by_key(|it| it.2["deleted"] == true);
+    let mut active = BTreeSet::new();
     for (root, place, user) in users {
         match directory.add_user(root, &user, &mut plan.counts) {
-            Ok(user) => plan.add(&place, Record::User(user))?,
+            Ok(account) => {
+                // A user can be active in one workspace and deactivated in another. The active entry comes first.
+                if user["deleted"] != true {
+                    active.insert(account.name.clone());
+                } else if !active.contains(&account.name) && !directory.is_erased(&account.name) {
+                    plan.ban(&account.name)?;
+                }
+                plan.add(&place, Record::User(account))?;
+            }
             Err(cause) => plan.malformed(&place, &cause)?,
         }
     }

@@ -1,4 +1,4 @@
-//! Sends the records of the spool to the server API: users, groups, messages, and then read marks.
+//! Sends the records of the spool to the server API: users, bans, groups, messages, and then read marks.
 
 use std::{collections::BTreeSet, fmt, time::Duration};
 
@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::{
     existing,
-    plan::{self, GROUPS, MAX_REACTIONS, MESSAGES, PARENTS, READS, REFUSED, USERS},
+    plan::{self, BANS, GROUPS, MAX_REACTIONS, MESSAGES, PARENTS, READS, REFUSED, USERS},
     record::{Group, Message, Name, Place, Read, User},
     requests::{
-        BATCH, BATCH_BYTES, RETRIES, Terms, group_request, key_of_message, next_stamp, post,
+        BATCH, BATCH_BYTES, RETRIES, Terms, call, group_request, key_of_message, next_stamp, post,
     },
     spool::{Cursor, Spool},
     time::Time,
@@ -20,7 +20,7 @@ use super::{
 use crate::{
     failure::{FAILED, Failure, USAGE},
     output,
-    server_api::Api,
+    server_api::{Api, encode},
 };
 
 /// About the most reactions in a request, each of which takes longer than a message.
@@ -143,6 +143,12 @@ pub(super) async fn run(
         upload.push("users", place, json!(user), None).await?;
     }
     upload.flush("users").await?;
+    let mut bans = Cursor::<Name>::new(BANS);
+    while let Some(Name(user)) = bans.next(&spool)? {
+        let path = format!("/users/{}/sanctions/ban", encode(&user));
+        let ban = json!({"reason": "deactivated in Slack"});
+        call(api, "PUT", &path, Some(ban)).await?;
+    }
     upload.groups(&mut spool, newest_ms).await?;
     upload.messages(&mut spool).await?;
     let (mut cursor, mut reads, mut is_over) = (Cursor::<Read>::new(READS), Vec::new(), false);

@@ -103,7 +103,17 @@ fn an_export_keeps_senders_times_threads_reactions_and_mentions() -> Result<()> 
         );
         assert_eq!(api.get("/users/ann")["display_name"], "Ann Lee");
         assert_eq!(api.get("/users/bob/unread")["messages"], 0);
+        let bans = ["bob", "cid"].map(|it| api.all(&format!("/users/{it}/sanctions")).len());
+        assert_eq!(bans, [0, 1]);
     }
+    // A later import also takes the messages of a user whom an earlier one has banned.
+    let last = json!([{"type": "message", "user": "U3", "ts": "1560190000.000000", "text": "bye"}]);
+    write(
+        "My export/secret/2019-06-10.json",
+        last.to_string().as_bytes(),
+    )?;
+    let later = import(&node, &in_app(&api, "folder"), &paths[0], &[])?;
+    exits(later, 0, &["stored 1 messages"])?;
     write("My export/secret/2019-06-10.json", b"[\n{\"text\": ")?;
     let named = ["secret/2019-06-10.json:2: EOF"];
     exits(import(&node, &api, &paths[0], &[])?, 2, &named)?;
