@@ -16,7 +16,7 @@ RUN set -eu; \
     done
 
 FROM scratch AS base
-ENV PATH=/usr/bin
+ENV PATH=/usr/bin CHAT_IN_IMAGE=1
 USER 65532:65532
 LABEL org.opencontainers.image.licenses=Apache-2.0
 

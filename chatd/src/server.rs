@@ -285,6 +285,7 @@ fn open_data(settings: &Settings) -> Result<Data> {
         );
     }
     let data = Data::open(&settings.data, rand::random)?;
+    empty_start::check_volume(settings, &data)?;
     restore::check(settings, &data)?;
     let shards = cluster::shard_count(settings, ClusterConfig::read(data.folder())?.as_ref())?;
     Values::of(settings).check_shards(Values::previous(data.folder())?, shards)?;

@@ -1,8 +1,8 @@
-//! Keeps a standalone node whose volume is not mounted from serving an empty store in place of its own.
+//! Keeps a node whose volume is not mounted from serving an empty store in place of its own.
 
-use std::time::Duration;
+use std::{env, fs, path::Path, time::Duration};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use chat_objects::Objects;
 use tokio::time::timeout;
 
@@ -14,6 +14,33 @@ use crate::settings::Settings;
 
 /// How long a first start waits for a location.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The variable that the container image sets.
+const IN_IMAGE: &str = "CHAT_IN_IMAGE";
+
+/// Refuses a data directory that would be deleted with its container.
+pub(super) fn check_volume(settings: &Settings, data: &Data) -> Result<()> {
+    let is_in_image = env::var_os(IN_IMAGE).is_some_and(|it| !it.is_empty());
+    if !is_in_image || settings.dev || settings.allow_empty_start {
+        return Ok(());
+    }
+    let Ok(mounts) = fs::read_to_string("/proc/self/mountinfo") else {
+        return Ok(());
+    };
+    let path = data.path().canonicalize()?;
+    ensure!(
+        is_on_volume(&path, &mounts),
+        "the data directory {0} is on no volume, so all messages would be deleted with the container: mount one, as \
+         with `--volume chatd:{0}`. To run without one, set `allow_empty_start`",
+        path.display()
+    );
+    Ok(())
+}
+
+/// Whether a path is below a mount point other than the root. The fifth field of a line names one.
+fn is_on_volume(path: &Path, mountinfo: &str) -> bool {
+    let mut points = mountinfo.lines().filter_map(|it| it.split(' ').nth(4));
+    points.any(|it| it != "/" && path.starts_with(it.replace("\\040", " ")))
+}
 
 /// Whether a location has leases, media files or backups.
 async fn is_used(objects: Result<Objects>) -> Result<bool> {
@@ -48,4 +75,18 @@ pub(super) async fn check(settings: &Settings, data: &Data) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[test]
+fn only_a_mount_point_other_than_the_root_is_a_volume() {
+    let mounts =
+        "1 0 0:1 / / rw - overlay overlay rw\n2 1 8:1 /v /chat\\040data rw - ext4 /dev/sda1 rw";
+    let paths = [
+        "/chatd-data",
+        "/chat data",
+        "/chat data/a",
+        "/chat database",
+    ];
+    let found = paths.map(|it| is_on_volume(Path::new(it), mounts));
+    assert_eq!(found, [false, true, true, false]);
 }

@@ -52,7 +52,7 @@ impl Image {
             "config": {
                 "Entrypoint": [self.entrypoint],
                 "Cmd": self.arguments,
-                "Env": ["PATH=/usr/bin"],
+                "Env": ["PATH=/usr/bin", "CHAT_IN_IMAGE=1"],
                 "User": format!("{USER}:{USER}"),
                 "WorkingDir": "/",
                 "Labels": {

@@ -5,7 +5,9 @@ use std::{fs, process::Command};
 use anyhow::Result;
 use chat_tests::{
     node::{Node, Options, binary},
-    programs::{exits, output},
+    programs::{exits, output, stdout},
+    skip::skipped,
+    wait::TIMEOUT,
 };
 
 #[test]
@@ -31,4 +33,30 @@ fn the_generated_keys_survive_a_restart_and_pass_the_configuration_check() -> Re
     exits(output(check.arg(node.data()))?, 0, &[])?;
     fs::write(&files[0], "not a key")?;
     exits(output(&mut check)?, 2, &["signing"])
+}
+
+#[test]
+fn the_image_refuses_a_data_directory_that_is_on_no_volume() -> Result<()> {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let mut mount = Command::new("stat");
+    if stdout(mount.args(["--format=%m"]).arg(folder.path()))?.trim() != "/" {
+        skipped(
+            "the image without a volume",
+            "the target folder is not on the root file system",
+        );
+        return Ok(());
+    }
+    let mut options = Options {
+        dev: false,
+        arguments: vec!["--auto-configure".into()],
+        environment: vec![("CHAT_IN_IMAGE".into(), "1".into())],
+        ..Options::default()
+    };
+    options = options
+        .with_data(folder.path().join("data"))
+        .set(&["api.listen=127.0.0.1:0"]);
+    let mut node = Node::spawn(options.clone())?;
+    assert_eq!(node.wait_exit(TIMEOUT)?.code(), Some(1));
+    assert_contains!(node.log(), "is on no volume");
+    Node::start_with(options.set(&["allow_empty_start=true"])).map(drop)
 }
