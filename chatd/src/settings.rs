@@ -254,6 +254,11 @@ impl Given {
     }
 }
 
+/// Whether any source gives the setting a value.
+pub(crate) fn is_set(sources: &Sources, key: &str) -> bool {
+    Given::read(sources, &mut Vec::new()).0.contains_key(key)
+}
+
 /// The blank variables whose settings the file sets.
 pub(crate) fn blank_overrides(sources: &Sources) -> Vec<String> {
     let given = Given::read(sources, &mut Vec::new());

@@ -32,6 +32,16 @@ pub fn problems(sources: &Sources, settings: &Settings, level: Option<u32>) -> V
         return Vec::new();
     };
     let mut problems = needed_settings(settings, level);
+    let push = &settings.push;
+    let has_native_push =
+        push.apns_key_file.is_some() || push.fcm_key_file.is_some() || !push.credentials.is_empty();
+    if has_native_push && !settings::is_set(sources, "push.native_preview") {
+        problems.push(
+            "this upgrade needs `push.native_preview`, because APNs and FCM notifications no longer show the text of \
+             a message: set it to false, or to true to go on showing it to Apple and Google"
+                .to_owned(),
+        );
+    }
     problems.extend(settings::blank_overrides(sources).iter().map(|name| {
         format!(
             "the blank variable {name} no longer clears the value of the settings file: remove one of the two"

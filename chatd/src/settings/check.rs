@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use chat_objects::Location;
 use chat_proto::limits::Limits;
 
-use super::signer::By;
+use super::signer::{By, Signer};
 use super::{Problem, Settings, all_loopback};
 
 /// Whether the client port accepts plain connections, TLS, or both.
@@ -281,6 +281,16 @@ fn authentication(settings: &Settings, wrong: &mut impl FnMut(&str)) {
         wrong(
             "`auth.jwks_url` needs `auth.issuer`, because providers such as Entra and Firebase sign for all \
              their customers with the same keys: set it to the claim iss of your tokens",
+        );
+    }
+    let is_forgeable = |rule: &Signer| {
+        let is_rival = |it: &Signer| it.by != rule.by && it.app != rule.app && it.app != "*";
+        matches!(rule.by, By::Issuer(_)) && auth.apps.iter().any(is_rival)
+    };
+    if auth.jwks_file.is_some() && auth.apps.iter().any(is_forgeable) {
+        wrong(
+            "`auth.apps` has an iss: rule beside another app's signer, but every key of `auth.jwks_file` can state \
+             any issuer: name the keys with kid: rules, or use one provider's `auth.jwks_url`",
         );
     }
     if auth.audience.iter().all(String::is_empty) {

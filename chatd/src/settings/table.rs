@@ -125,7 +125,7 @@ settings! {{
     /// if it is missing, and only one process can use it.
     data: PathBuf = "./chatd-data", "", words("a path");
     /// Lets a standalone node start with an empty data directory, although `backup.url` or `media.url` shows an
-    /// earlier store.
+    /// earlier store, and lets the image run without a volume.
     allow_empty_start: bool = "false", "", words("true or false");
     /// Addresses for clients: WebSocket over TCP and QUIC over UDP on the same port. `[::]` also
     /// accepts IPv4, unless an IPv4 address with the same port is listed.
@@ -256,8 +256,7 @@ settings! {{
         vapid_key_file: Option<PathBuf> = "", "", words("a path");
         /// How push services can reach the operator. It is required with `push.vapid_key_file`.
         contact: Option<String> = "", "", words("a mailto: or https: URL");
-        /// Whether push URLs may use `http://`, loopback and private networks. Users choose these URLs,
-        /// so set it only in tests.
+        /// Whether push URLs may use `http://`, loopback and private networks. Users choose these URLs.
         allow_private: bool = "false", "", words("true or false");
         /// Maximum number of push requests that this node has in flight. One push service gets at most
         /// half of them, one user an eighth up to 32, and one device 4.
@@ -283,7 +282,7 @@ settings! {{
         /// `fcm_key_file` or the `apns_` settings, as in `app=shop; fcm_key_file=/keys/shop.json`.
         credentials: Vec<PushCredentials> = "", "", words("entries like app=shop; fcm_key_file=/keys/shop.json, separated by commas");
         /// Whether APNs and FCM notifications show the start of the text, which the providers can then read.
-        native_preview: bool = "true", "", words("true or false");
+        native_preview: bool = "false", "", words("true or false");
     }
 
     /// Client authentication. Set `jwks_file` or `jwks_url`, unless `dev` or `api.signing_key_file` is set.
@@ -633,9 +632,9 @@ settings! {{
         /// Log level, overall or per module: `off`, `error`, `warn` (or `warning`), `info`, `debug` or
         /// `trace`. Without an overall level, the other modules log at `warn`.
         filter: String = "info", "", words("a filter like info or chatd=debug,info");
-        /// Where the audit log of the server API and the admin API goes. SIGHUP reopens a file. Unset: none
-        /// is written.
-        audit: Option<PathBuf> = "", "", words("stderr, or a path with a slash");
+        /// Where the audit log of the server API and the admin API goes. SIGHUP reopens a file. Unset: stderr,
+        /// without the reads.
+        audit: Option<PathBuf> = "", "", words("stderr, off, or a path with a slash");
     }
 
     /// Cluster-wide settings. A node that starts with a changed limit applies it to the whole cluster. `name`,

@@ -98,9 +98,7 @@ pub fn start(settings: &Settings) -> Result<()> {
         let queue = Queue::start(&DROPPED, |line| io::stderr().write_all(line))?;
         QUEUE.get_or_init(|| queue);
     }
-    if let Some(path) = &settings.logging.audit {
-        audit::start(path)?;
-    }
+    audit::start(settings.logging.audit.as_deref())?;
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter(settings)?)
         .with_ansi(io::stderr().is_terminal())

@@ -127,8 +127,7 @@ fn parse_age(text: &str) -> Result<u64, String> {
     if text == OFF || text == "0" {
         return Ok(0);
     }
-    // Scripts write the minimum as `1m`.
-    if text != "1m" && quantity::may_mean_months(text) {
+    if quantity::may_mean_months(text) {
         return Err(format!(
             "the retention age {text:?} could mean minutes or months: write minutes like 6min, and \
              months in days, like 180d"
@@ -259,7 +258,8 @@ mod tests {
     fn a_bad_value_is_refused_with_its_cause() {
         for (age, size, cause) in [
             (Some("86400000"), None, "with the unit"),
-            (Some("6m"), None, "minutes or months"),
+            (Some("1m"), None, "minutes or months"),
+            (Some("36m"), None, "minutes or months"),
             (Some("-1d"), None, "not a duration"),
             (Some(""), None, "not a duration"),
             (Some("59s"), None, "minimum of 1min"),

@@ -43,12 +43,12 @@ pub fn duration(text: &str, unit: Duration) -> Option<u64> {
     })
 }
 
-/// Whether a duration is a number up to 24 with the unit `m` alone. An age that deletes data must not be written so, because
+/// Whether a duration is a number with the unit `m` alone. An age that deletes data must not be written so, because
 /// `6m` is six minutes, and its writer may mean months.
 #[must_use]
 pub fn may_mean_months(text: &str) -> bool {
     let number = text.trim().strip_suffix('m');
-    number.is_some_and(|it| it.trim().parse().is_ok_and(|it: f64| it <= 24.0))
+    number.is_some_and(|it| it.trim().replace('_', "").parse::<f64>().is_ok())
 }
 
 fn whole(numerator: u128, denominator: u128) -> Option<u64> {

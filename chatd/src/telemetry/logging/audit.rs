@@ -28,20 +28,27 @@ use super::queue::Queue;
 pub(super) static QUEUE: OnceLock<Queue> = OnceLock::new();
 pub(crate) static DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
 static REOPENS: AtomicBool = AtomicBool::new(false);
+static RECORDS_READS: AtomicBool = AtomicBool::new(false);
 
 /// Refuses a value of `logging.audit` that cannot name a file. Its folder may be a volume that only the node has.
 pub(crate) fn check(path: &Path) -> Result<()> {
     ensure!(
-        path == Path::new("stderr") || path.components().count() > 1 && !path.is_dir(),
-        "`logging.audit` is {}: write stderr or a file's path such as ./audit.log, or leave it unset",
+        matches!(path.to_str(), Some("stderr" | "off"))
+            || path.components().count() > 1 && !path.is_dir(),
+        "`logging.audit` is {}: write stderr, off or a file's path such as ./audit.log, or leave it unset",
         path.display()
     );
     Ok(())
 }
 
-/// Starts the audit log at the place that `logging.audit` names.
-pub(super) fn start(path: &Path) -> Result<()> {
+/// Starts the audit log at the place that `logging.audit` names. Without one, stderr gets all but the reads.
+pub(super) fn start(path: Option<&Path>) -> Result<()> {
+    RECORDS_READS.store(path.is_some(), Relaxed);
+    let path = path.unwrap_or(Path::new("stderr"));
     check(path)?;
+    if path == Path::new("off") {
+        return Ok(());
+    }
     let queue = if path == Path::new("stderr") {
         Queue::start(&DROPPED, |line| io::stderr().write_all(line))?
     } else {
@@ -171,7 +178,9 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         self.params.append(&mut self.notes.lock());
-        if (!self.is_routine || matches!(self.status, Some(401 | 403)))
+        let is_read = matches!(&*self.method, "GET" | "HEAD" | "OPTIONS");
+        let is_routine = self.is_routine || is_read && !RECORDS_READS.load(Relaxed);
+        if (!is_routine || matches!(self.status, Some(401 | 403)))
             && let (Some(queue), Ok(mut line)) = (QUEUE.get(), serde_json::to_vec(self))
         {
             line.push(b'\n');

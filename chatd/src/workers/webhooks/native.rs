@@ -293,7 +293,12 @@ impl Native {
 }
 
 fn base_url(setting: &str, url: &str) -> Result<String> {
-    POLICY.url(url).map_err(|why| anyhow!("{setting}: {why}"))?;
+    let parsed = POLICY.url(url).map_err(|why| anyhow!("{setting}: {why}"))?;
+    let address = parsed.host.parse::<std::net::IpAddr>();
+    anyhow::ensure!(
+        parsed.tls || parsed.host == "localhost" || address.is_ok_and(|it| it.is_loopback()),
+        "{setting}: the provider's tokens would travel in clear text: use https://, or a proxy on loopback"
+    );
     Ok(url.trim_end_matches('/').to_owned())
 }
 

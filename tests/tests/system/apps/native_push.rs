@@ -85,7 +85,11 @@ fn edit(file: &Path, change: impl FnOnce(String) -> String) {
 fn devices_are_notified_and_each_error_of_a_provider_has_its_effect() -> Result<()> {
     let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
-    let (options, api) = options(folder.path(), &providers, &["push.native_apps=default"]);
+    let (options, api) = options(
+        folder.path(),
+        &providers,
+        &["push.native_apps=default", "push.native_preview=true"],
+    );
     let (node, backend) = (Node::start_with(options)?, Endpoint::start(200));
     let other = Api {
         app: "other".into(),
@@ -207,7 +211,7 @@ fn the_manuals_commands_notify_without_a_preview_after_the_provider_tokens_expir
         let windows = |it: String| format!("\u{feff}{}", it.replace('\n', "\r\n"));
         edit(&folder.path().join(name), windows);
     }
-    let (options, api) = options(folder.path(), &providers, &["push.native_preview=false"]);
+    let (options, api) = options(folder.path(), &providers, &[]);
     let node = Node::start_with(options)?;
     until("both credentials are checked", || {
         providers.pushes().len() == 2
@@ -338,7 +342,7 @@ fn doctor_shows_refused_tokens_and_devices_that_nothing_notifies() -> Result<()>
 fn a_data_only_subscription_gets_no_notification_and_takes_over_its_token() -> Result<()> {
     let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
-    let (options, api) = options(folder.path(), &providers, &[]);
+    let (options, api) = options(folder.path(), &providers, &["push.native_preview=true"]);
     let node = Node::start_with(options)?;
     subscribe(&node, "carol", &[("fcm", "b0b0"), ("fcm", "c0c0")]);
     subscribe(&node, "bob", &[("fcm-data", "b0b0")]);

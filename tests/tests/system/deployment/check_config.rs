@@ -133,14 +133,32 @@ fn an_upgrade_names_the_setting_that_a_changed_default_needs() -> Result<()> {
     let check_with = |more: &[&str]| check(folder.path(), &[&apns, more].concat());
     assert_eq!(check_with(&[])?, (Some(0), String::new()));
     let (code, reasons) = check_with(&["data=old"])?;
-    assert_eq!((code, reasons.lines().count()), (Some(2), 2), "{reasons}");
-    assert!(reasons.contains("`auth.apps`") && reasons.contains("`push.native_apps`"));
+    assert_eq!((code, reasons.lines().count()), (Some(2), 3), "{reasons}");
+    assert_contains!(
+        reasons,
+        "`auth.apps`",
+        "`push.native_apps`",
+        "`push.native_preview`"
+    );
     let decided = [
         "data=old",
         "auth.apps=default=iss:us",
         "push.native_apps=default",
+        "push.native_preview=false",
     ];
     assert_eq!(check_with(&decided)?, (Some(0), String::new()));
+
+    for (url, code) in [
+        ("http://push.example", 2),
+        ("http://10.0.0.1", 2),
+        ("http://[::1]:1", 0),
+    ] {
+        let (found, reasons) = check_with(&[&format!("push.apns_url={url}")])?;
+        assert_eq!(
+            (found, reasons.contains("clear text")),
+            (Some(code), code == 2)
+        );
+    }
 
     // A node that was never finalized has no file with its level.
     fs::remove_file(old.join("CLUSTER"))?;
@@ -163,13 +181,15 @@ fn an_upgrade_names_the_setting_that_a_changed_default_needs() -> Result<()> {
 }
 
 #[test]
-fn a_relative_location_and_an_age_that_may_mean_months_are_mistakes() -> Result<()> {
+fn a_relative_location_an_age_that_may_mean_months_and_a_forgeable_issuer_are_mistakes()
+-> Result<()> {
     let folder = complete(7443)?;
     for (setting, cause) in [
         ("backup.url=backups", "`backup.url` is a relative path"),
         ("media.url=s3/chat", "`media.url` is a relative path"),
         ("restore.url=./backups", "`restore.url` is a relative path"),
-        ("backup.max_age_s=6m", "such as 180d"),
+        ("backup.max_age_s=36m", "such as 180d"),
+        ("auth.apps=shop=iss:us,bank=kid:key-1", "kid: rules"),
         ("restore.mode=auto", "copy or replacement"),
     ] {
         let (code, reasons) = check(folder.path(), &[setting])?;
@@ -195,7 +215,13 @@ fn a_required_feature_level_passes_only_if_this_version_supports_it() -> Result<
 #[test]
 fn an_audit_log_that_names_no_file_is_a_mistake() -> Result<()> {
     let folder = complete(chat_tests::port::own_port()?)?;
-    for (value, code) in [("stdout", 2), ("/tmp/", 2), ("stderr", 0), ("./audit", 0)] {
+    for (value, code) in [
+        ("stdout", 2),
+        ("/tmp/", 2),
+        ("stderr", 0),
+        ("off", 0),
+        ("./audit", 0),
+    ] {
         let (found, errors) = check(folder.path(), &[&format!("logging.audit={value}")])?;
         assert_eq!(found, Some(code), "{value}: {errors}");
     }

@@ -208,6 +208,28 @@ fn no_log_takes_text_that_the_server_does_not_validate() -> Result<()> {
 }
 
 #[test]
+fn changes_are_audited_by_default_and_nothing_is_with_off() -> Result<()> {
+    for (file, expected) in [("{}", vec!["PUT"]), ("logging: {audit: off}", vec![])] {
+        let api = SocketAddr::from(([127, 0, 0, 1], own_port()?));
+        let mut node =
+            Node::start_with(Options::with_file(file).set(&[&format!("api.listen={api}")]))?;
+        assert_eq!(call(api, "chatd_dev", "PUT ~/users/zoe", "{}"), 200);
+        assert_eq!(call(api, "chatd_dev", "GET ~/users/zoe", ""), 200);
+        node.terminate()?;
+        let log = node.log();
+        let lines = log
+            .lines()
+            .filter_map(|it| serde_json::from_str::<Value>(it).ok());
+        let audited = lines.filter(|it| it["audit"].is_string());
+        assert_eq!(
+            Vec::from_iter(audited.map(|it| it["method"].clone())),
+            expected
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn a_request_whose_caller_disconnects_is_audited() -> Result<()> {
     let (folder, bucket) = (scratch::folder()?, TcpListener::bind("127.0.0.1:0")?);
     let (path, key) = (folder.path().join("audit"), folder.path().join("key"));

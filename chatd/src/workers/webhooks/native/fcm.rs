@@ -78,9 +78,7 @@ impl Fcm {
         let der = chat_net::pem::private_key(pem.as_bytes()).context("private_key")?;
         let key = RsaKeyPair::from_pkcs8(der.secret_der())
             .map_err(|_| anyhow!("private_key is not an RSA key in PKCS #8"))?;
-        POLICY
-            .url(&account.token_uri)
-            .map_err(|why| anyhow!("token_uri: {why}"))?;
+        super::base_url("token_uri", &account.token_uri)?;
         let url = format!(
             "{base_url}/v1/projects/{}/messages:send",
             account.project_id
