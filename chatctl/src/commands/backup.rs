@@ -205,7 +205,12 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
         ));
     }
     let ids = |clusters: &[String]| output::clean(&clusters.join(", "));
-    if !report.shared_with.is_empty() {
+    if !report.replaced_by.is_empty() {
+        notes.push((
+            format!("a restored cluster ({}) has replaced this one, which deletes no media files, and sends no webhooks or pushes while the other runs", ids(&report.replaced_by)),
+            "stop this cluster, or else stop the other for good and run `chatctl cluster promote` here",
+        ));
+    } else if !report.shared_with.is_empty() {
         notes.push((
             format!("a related cluster ({}) also writes to backup.url or media.url, so nothing that it may need is deleted", ids(&report.shared_with)),
             "stop the one that your users do not use, or give it locations of its own",
@@ -362,10 +367,15 @@ async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
 }
 
 async fn list(global: &Global, admin: &Admin) -> Result<(), Failure> {
-    let backups = admin.backups().await?.backups;
+    let listing = admin.backup_listing().await?;
+    let (backups, missing) = (listing.list.backups, listing.missing_media_files);
     if matches!(global.output, Format::Json) {
         for backup in &backups {
-            output::json(&output::value(backup)?);
+            let mut line = output::value(backup)?;
+            if let Some(count) = missing.get(&backup.id) {
+                line["missing_media_files"] = (*count).into();
+            }
+            output::json(&line);
         }
         return Ok(());
     }
@@ -375,7 +385,10 @@ async fn list(global: &Global, admin: &Admin) -> Result<(), Failure> {
             None => (
                 output::time(backup.created_ms),
                 output::bytes(backup.bytes),
-                backup.label,
+                match missing.get(&backup.id) {
+                    Some(count) => format!("(lacks {count} media files) {}", backup.label),
+                    None => backup.label,
+                },
             ),
         };
         vec![

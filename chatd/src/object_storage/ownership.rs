@@ -7,8 +7,13 @@ mod decision;
 pub(crate) mod lease;
 mod location;
 mod renewal;
+mod successors;
 
-use std::{collections::BTreeSet, fs, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    fs,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use anyhow::{Context as _, Result};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -78,6 +83,8 @@ pub(crate) struct Neighbours {
     pub with_backups: Vec<u64>,
     /// The union of [`Access::shared_with`] over the locations that this cluster writes to.
     pub shared_with: BTreeSet<u64>,
+    /// The same for [`Access::successors`].
+    pub successors: BTreeSet<u64>,
 }
 
 /// What one node knows of its cluster's role and locations.
@@ -88,6 +95,8 @@ pub(crate) struct Ownership {
     pub neighbours: ArcSwap<Neighbours>,
     /// Set once `neighbours` has its first value.
     surveyed: SetOnce<()>,
+    /// Whether this node has looked for a running successor of its cluster, and has found none.
+    may_deliver: AtomicBool,
     source: Option<Location>,
     /// `restore.url`, unless it is `backup.url` too.
     earlier: Option<Source>,
@@ -117,6 +126,7 @@ impl Ownership {
                 .map(|it| Location::new("media.url", lease_s, move || it.open())),
             neighbours: ArcSwap::default(),
             surveyed: SetOnce::new(),
+            may_deliver: AtomicBool::new(false),
             source: Source::of(settings)?
                 .map(|it| Location::new("restore.url", lease_s, move || it.objects())),
             folder,

@@ -12,7 +12,8 @@ use std::{
 use anyhow::{Context as _, Result};
 use chat_proto::ids::UserId;
 use chatd_core::base::level::Feature;
-use chatd_core::rpc::service::erasure::Query;
+use chatd_core::rpc::service::erasure::{Found, Query};
+use chatd_core::schema::command::backup::RepeatedRemovals;
 use tokio::time::{sleep, timeout};
 
 use crate::base::private_dir::PrivateDir;
@@ -25,7 +26,7 @@ use crate::object_storage::repository::Repository;
 use crate::settings::Settings;
 use crate::shards::caller::Caller;
 use crate::shards::erasures;
-use crate::shards::removals::{Removal, Subject};
+use crate::shards::removals::Removal;
 use crate::telemetry::metrics::Metrics;
 use crate::workers::removals;
 
@@ -37,8 +38,8 @@ const RETRY: Duration = Duration::from_secs(10);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most removals in one object.
 const BATCH: usize = 4_096;
-/// The file with the time at which a restored node has read the lists.
-const FILE: &str = "REMOVALS_READ";
+/// How long a round waits for a user's shard.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The file in which a copy keeps its removals until it is promoted.
 const WAITING: &str = "REMOVALS_WAITING";
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -101,7 +102,7 @@ pub(super) async fn flush(
     }
 }
 
-/// Stores the removals that wait, and returns how many of them a copy keeps until it is promoted.
+/// Stores the removals that wait, and returns how many of them still wait for a promotion or for their user's shard.
 async fn store(
     destination: &Destination,
     ownership: &Ownership,
@@ -110,7 +111,7 @@ async fn store(
 ) -> Result<usize> {
     let recorder = &caller.sessions.removals;
     let mut saved = recorder.storing.lock().await;
-    let mut left = recorder.count();
+    let (mut left, mut waiting) = (recorder.count(), 0);
     if left == 0 {
         return Ok(0);
     }
@@ -134,99 +135,91 @@ async fn store(
         repository
             .check_not_vanished(&jobs, destination.digest())
             .await?;
+        let (map, mut silent) = (caller.map(), BTreeSet::new());
         while left > 0 {
             let count = left.min(BATCH);
-            let mut batch = recorder.oldest(count);
-            clear_texts_of_erased(&mut batch, caller).await;
-            repository.add_removals(&jobs, batch).await?;
-            recorder.forget(count);
+            let mut batch = Batch::default();
+            for removal in recorder.oldest(count) {
+                let Some(user) = removal.user_to_read() else {
+                    batch.to_store.push(removal);
+                    continue;
+                };
+                let shard = map.shard_of(user.key());
+                let account = match silent.contains(&shard) {
+                    true => None,
+                    false => read_account(caller, user).await,
+                };
+                silent.extend(account.is_none().then_some(shard));
+                batch.add(removal, account);
+            }
+            if !batch.to_store.is_empty() {
+                repository.add_removals(&jobs, batch.to_store).await?;
+            }
+            waiting += batch.to_retry.len();
+            recorder.forget(count, batch.to_retry);
             left -= count;
         }
     } else {
         // The first backup will have the effects of all earlier removals.
-        recorder.forget(left);
+        recorder.forget(left, Vec::new());
     }
     *saved = 0;
-    // If the file stays, the next start stores its removals again, without effect.
-    drop(fs::remove_file(data.join(WAITING)));
-    Ok(0)
+    if waiting == 0 {
+        // If the file stays, the next start stores its removals again, without effect.
+        drop(fs::remove_file(data.join(WAITING)));
+    }
+    Ok(waiting)
 }
 
-/// Keeps the name of an erased user out of the destination, also if the user's shard does not answer.
-async fn clear_texts_of_erased(batch: &mut [Removal], caller: &Caller) {
-    let mut is_answered = true;
-    for removal in batch {
-        if let Subject::Tokens { user }
-        | Subject::Device { user, .. }
-        | Subject::Sanction { user, .. } = removal.subject
-            && !(removal.name.is_empty() && removal.reason.is_empty())
-        {
-            let user = UserId(user);
-            if is_answered {
-                match erasures::ask_home(caller, user.key(), Query::User { user }).await {
-                    Ok(found) if found.erased.as_ref().is_none_or(|it| !it.is_vacant) => continue,
-                    asked => is_answered = asked.is_ok(),
-                }
-            }
-            removal.clear_texts();
+async fn read_account(caller: &Caller, user: UserId) -> Option<Found> {
+    let read = erasures::ask_home(caller, user.key(), Query::User { user });
+    timeout(READ_TIMEOUT, read).await.ok()?.ok()
+}
+
+/// The removals of one object, and those that must be stored again.
+#[derive(Default)]
+struct Batch {
+    to_store: Vec<Removal>,
+    to_retry: Vec<Removal>,
+}
+
+impl Batch {
+    /// Adds a removal with what its user's shard has answered. Without an answer the user may be erased, and the shard
+    /// may be lost, so the record is stored at once without its texts, and again when it is complete.
+    fn add(&mut self, mut removal: Removal, account: Option<Found>) {
+        if let Some(account) = account {
+            removal.add_account(account);
+            self.to_store.push(removal);
+            return;
         }
+        if !std::mem::replace(&mut removal.is_incomplete, true) {
+            let mut nameless = removal.clone();
+            nameless.clear_texts();
+            self.to_store.push(nameless);
+        }
+        self.to_retry.push(removal);
     }
 }
 
-/// Repeats the removals of the cluster `origin` and its successors since a backup, or else since disk snapshots.
+/// Repeats the removals of the cluster `origin` and its successors since a backup, or else since disk snapshots. It
+/// leaves out those that an `earlier` call has repeated, and returns the same for a later call.
 pub(super) async fn repeat(
     settings: &Settings,
     repository: &Repository,
     origin: u64,
     backup: Option<&str>,
+    earlier: Option<&RepeatedRemovals>,
     caller: &Caller,
-) -> Result<()> {
-    repeat_from(settings, repository, origin, backup, 0, caller).await
-}
-
-/// Records that the restore has repeated the removals that were stored before this time.
-pub(super) fn note_repeated(data: &PrivateDir, unix_ms: u64) -> Result<()> {
-    Ok(data.replace(FILE, unix_ms.to_string().as_bytes())?)
-}
-
-/// Like [`repeat`], but leaves out what the restore has repeated, which this cluster may have undone since.
-pub(super) async fn repeat_later(
-    settings: &Settings,
-    repository: &Repository,
-    origin: u64,
-    backup: Option<&str>,
-    caller: &Caller,
-) -> Result<()> {
-    let stored = PrivateDir::open(&settings.data)?.read(FILE, 64)?;
-    let read_ms = stored.and_then(|it| str::from_utf8(&it).ok()?.parse().ok());
-    repeat_from(
-        settings,
-        repository,
-        origin,
-        backup,
-        read_ms.unwrap_or(0),
-        caller,
-    )
-    .await
-}
-
-async fn repeat_from(
-    settings: &Settings,
-    repository: &Repository,
-    origin: u64,
-    backup: Option<&str>,
-    read_ms: u64,
-    caller: &Caller,
-) -> Result<()> {
+) -> Result<Option<RepeatedRemovals>> {
     if !settings.restore.repeat_removals || caller.check_feature(Feature::Backend).is_err() {
-        return Ok(());
+        return Ok(None);
     }
     let mut failures = Vec::new();
     let backup_ms = if let Some(id) = backup {
         time_of_id(id)
     } else {
         let jobs = super::retry::until_answered(|| backup_jobs::read(caller)).await;
-        if read_ms == 0 && !repository.has_removals_since(&jobs).await? {
+        if earlier.is_none() && !repository.has_removals_since(&jobs).await? {
             failures.push(
                 "All removals between this disk's last write and the oldest backup: `backup.url` has no list of them."
                     .to_owned(),
@@ -235,12 +228,11 @@ async fn repeat_from(
         // A snapshot is newer than the last backup that it knows.
         jobs.last_success.map(|it| it.started_ms)
     };
-    let records = repository
-        .removals(origin, backup_ms.unwrap_or(0), read_ms)
-        .await;
-    let records = records.context("the list of removals cannot be read")?;
+    let read = repository.removals(origin, backup_ms.unwrap_or(0), earlier);
+    let (records, repeated) = read.await.context("the list of removals cannot be read")?;
     failures.extend(removals::repeat(caller, records).await);
-    report(&settings.data, &failures)
+    report(&settings.data, &failures)?;
+    Ok(Some(repeated).filter(|_| caller.check_feature(Feature::Removals).is_ok()))
 }
 
 /// Adds failures to the file that the status reports.
@@ -260,4 +252,28 @@ fn report(data: &Path, failures: &[String]) -> Result<()> {
         .collect();
     let text = Vec::from_iter(lines).join("\n") + "\n";
     Ok(folder.replace(UNREPEATED, text.as_bytes())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{Batch, Found};
+
+    #[test]
+    fn a_ban_whose_users_shard_does_not_answer_is_stored_again_with_its_name() {
+        let subject = json!({"sanction": {"group": null, "user": 7, "is_ban": true}});
+        let ban = json!({"subject": subject, "app": "shop", "unix_ms": 1, "name": "eve", "reason": "spam"});
+        let mut waiting = vec![serde_json::from_value(ban).unwrap()];
+        let stored = [None, None, Some(Found::default())].map(|account| {
+            let mut batch = Batch::default();
+            batch.add(waiting.pop().unwrap(), account);
+            waiting = batch.to_retry;
+            let stored = batch.to_store.iter();
+            Vec::from_iter(stored.map(|it| json!([it.name, it.reason, it.is_incomplete])))
+        });
+        let expected = json!([[["", "", true]], [], [["eve", "spam", false]]]);
+        assert_eq!(json!(stored), expected);
+        assert!(waiting.is_empty());
+    }
 }

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use super::data::Data;
 use super::{cluster, erasure_list, lost_shards, removal_list, retry, role, upgrade_check};
-use crate::base::clock;
 use crate::object_storage::backup::download::{Download, MISSING_MEDIA};
 use crate::object_storage::backup::media::rows::Rows;
 use crate::object_storage::backup::removals::UNREPEATED;
@@ -316,7 +315,6 @@ pub(super) async fn finish(
     };
     let source = source(settings, &progress.backup)?;
     let repository = source.open()?.for_restore(&source.accepted_loss);
-    let began_ms = clock::now().unix_ms;
     // After a restart, a share that is not mounted would look like a source without erasures.
     ensure!(
         repository.clusters().await?.contains(&progress.origin),
@@ -325,6 +323,7 @@ pub(super) async fn finish(
         source.location,
         progress.backup
     );
+    let mut applied = role::Applied::default();
     // A node that has finished earlier may already serve requests that undo some of them.
     if retry::until_answered(|| backup_jobs::read(caller))
         .await
@@ -332,16 +331,17 @@ pub(super) async fn finish(
         .is_none_or(|it| it.backup.as_ref() != Some(&progress.backup))
     {
         let backup = Some(&*progress.backup);
-        removal_list::repeat(settings, &repository, progress.origin, backup, caller).await?;
+        applied.removals =
+            removal_list::repeat(settings, &repository, progress.origin, backup, None, caller)
+                .await?;
     }
-    removal_list::note_repeated(data.folder(), began_ms)?;
-    let skipped = erasure_list::reapply(&repository, progress.origin, caller).await?;
+    applied.skipped_erasures = erasure_list::reapply(&repository, progress.origin, caller).await?;
     while !retry::until_answered(|| lost_shards::copy_permissions(&source.accepted_loss, caller))
         .await
     {
         tokio::time::sleep(retry::POLL).await;
     }
-    role::after_backup(skipped, settings, ownership, caller).await?;
+    role::after_backup(applied, settings, ownership, caller).await?;
     let mut gaps = vec![MISSING_MEDIA, UNREPEATED];
     gaps.retain(|it| data.path().join(it).exists());
     if gaps.is_empty() {

@@ -6,7 +6,9 @@ use anyhow::{Result, ensure};
 use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
-use chatd_core::schema::command::backup::{BackupStep, EndBackupJob, Provenance, Role};
+use chatd_core::schema::command::backup::{
+    BackupStep, EndBackupJob, Provenance, RepeatedRemovals, Role,
+};
 use futures_util::future::OptionFuture;
 use tokio::time::sleep;
 
@@ -32,9 +34,17 @@ const RETRY: Duration = Duration::from_secs(10);
 /// The row in shard 0 has room for so many beside the receivers.
 const MAX_RECORDED_SHARDS: usize = 1_024;
 
+/// What a restore has made of the erasures and removals in the destination.
+#[derive(Default)]
+pub(super) struct Applied {
+    pub(super) skipped_erasures: u64,
+    pub(super) removals: Option<RepeatedRemovals>,
+}
+
 /// Adds the source's receivers and the accepted loss to a decision, and proposes it to shard 0.
 async fn record(
     mut decision: Provenance,
+    applied: Applied,
     settings: &Settings,
     ownership: &Ownership,
     caller: &Caller,
@@ -58,6 +68,7 @@ async fn record(
     decision.accepted_shards = shards.take(MAX_RECORDED_SHARDS).map(u32::from).collect();
     decision.accepts_erasures = accepted.contains(&Loss::Erasures);
     decision.has_erased_files = true;
+    (decision.skipped_erasures, decision.repeated) = (applied.skipped_erasures, applied.removals);
     ownership.store(decision)?;
     until_answered(|| ownership.refresh(caller)).await;
     Ok(())
@@ -65,7 +76,7 @@ async fn record(
 
 /// Records the role that the download has decided, unless the source has come back since.
 pub(super) async fn after_backup(
-    skipped_erasures: u64,
+    applied: Applied,
     settings: &Settings,
     ownership: &Ownership,
     caller: &Caller,
@@ -83,14 +94,13 @@ pub(super) async fn after_backup(
         let role = ownership.decide(settings.restore.mode, &holder, decision.source);
         decision.set_role(role.await?);
     }
-    decision.skipped_erasures = skipped_erasures;
-    record(decision, settings, ownership, caller).await
+    record(decision, applied, settings, ownership, caller).await
 }
 
 /// Decides and records the role of a cluster that starts from disk snapshots.
 pub(super) async fn after_snapshot(
     mode: RestoreMode,
-    skipped_erasures: u64,
+    applied: Applied,
     settings: &Settings,
     ownership: &Ownership,
     caller: &Caller,
@@ -113,8 +123,8 @@ pub(super) async fn after_snapshot(
         (decision.source, decision.source_has_leases) = (holder.cluster, standing.is_finalized);
     }
     (decision.generation, decision.role) = (holder.generation, role.into());
-    (decision.has_source_stopped, decision.skipped_erasures) = (false, skipped_erasures);
-    record(decision, settings, ownership, caller).await
+    decision.has_source_stopped = false;
+    record(decision, applied, settings, ownership, caller).await
 }
 
 /// Logs each change of the role, and lets a successor take over.
@@ -219,7 +229,8 @@ async fn take_over(
     let backup = standing.provenance.backup.as_deref();
     let backup = backup.filter(|_| source != standing.holder.cluster);
     for repository in repositories(settings)? {
-        removal_list::repeat_later(settings, &repository, source, backup, caller).await?;
+        let earlier = standing.provenance.repeated.as_ref();
+        removal_list::repeat(settings, &repository, source, backup, earlier, caller).await?;
         erasure_list::reapply(&repository, source, caller).await?;
     }
     Ok(backup_jobs::update(caller, BackupStep::TakeOver(())).await?)

@@ -59,8 +59,8 @@ pub(super) async fn open(
     let erased = async {
         restore::finish(settings, data, ownership, &caller).await?;
         recovery::repeat_erasures(data, record.as_deref(), &caller).await;
-        let skipped = snapshot::apply_erasures(settings, data, &caller).await?;
-        snapshot::decide_role(skipped, settings, data, ownership, &caller).await
+        let applied = snapshot::apply_erasures(settings, data, &caller).await?;
+        snapshot::decide_role(applied, settings, data, ownership, &caller).await
     };
     let finished = tokio::select! {
         biased;
@@ -91,6 +91,7 @@ pub(super) fn spawn_tasks(
     } = &admin.parts;
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
     let (destination, membership) = (admin.backups.get(), admin.membership().cloned());
+    admin.media.get_or_init(|| Arc::clone(media));
     let role = role::follow(
         settings.clone(),
         Arc::clone(ownership),

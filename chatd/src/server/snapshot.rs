@@ -87,16 +87,16 @@ pub(super) async fn pause_retention(data: &Path, membership: Option<&Membership>
     }
 }
 
-/// Applies the removals and erasures that followed a disk snapshot, before any client is served. Returns how many it has left out.
+/// Applies the removals and erasures that followed a disk snapshot, before any client is served.
 pub(super) async fn apply_erasures(
     settings: &Settings,
     data: &Data,
     caller: &Caller,
-) -> Result<u64> {
+) -> Result<role::Applied> {
     if !data.path().join(ERASURES_DUE).try_exists()? {
-        return Ok(0);
+        return Ok(role::Applied::default());
     }
-    let mut skipped = 0;
+    let mut applied = role::Applied::default();
     let has_erasure = caller.check_feature(Feature::Erasure).is_ok();
     if let Some(destination) = Destination::of(settings)?.filter(|_| has_erasure) {
         let jobs = loop {
@@ -106,7 +106,7 @@ pub(super) async fn apply_erasures(
             }
             sleep(RETRY).await;
         };
-        let applied = async {
+        let applying = async {
             let repository = destination
                 .open()?
                 .for_restore(&settings.restore.accept_loss);
@@ -118,12 +118,14 @@ pub(super) async fn apply_erasures(
                  is mounted",
                 destination.location
             );
-            let began_ms = clock::now().unix_ms;
-            removal_list::repeat(settings, &repository, jobs.cluster, None, caller).await?;
-            removal_list::note_repeated(data.folder(), began_ms)?;
-            erasure_list::reapply(&repository, jobs.cluster, caller).await
+            let origin = jobs.cluster;
+            anyhow::Ok(role::Applied {
+                removals: removal_list::repeat(settings, &repository, origin, None, None, caller)
+                    .await?,
+                skipped_erasures: erasure_list::reapply(&repository, origin, caller).await?,
+            })
         };
-        skipped = applied.await.context(
+        applied = applying.await.context(
             "this node was restored, and must apply the erasures in `backup.url` before it serves: \
              repair the destination, or start without `backup.url` and repeat the erasures yourself",
         )?;
@@ -135,12 +137,12 @@ pub(super) async fn apply_erasures(
     }
     let path = data.path().join(ERASURES_DUE);
     fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))?;
-    Ok(skipped)
+    Ok(applied)
 }
 
 /// Decides whether the cluster is a copy if that is due, before any client is served.
 pub(super) async fn decide_role(
-    skipped_erasures: u64,
+    applied: role::Applied,
     settings: &Settings,
     data: &Data,
     ownership: &Ownership,
@@ -162,7 +164,7 @@ pub(super) async fn decide_role(
             mode = is_owner.then_some(RestoreMode::Replacement);
         }
         if let Some(mode) = mode {
-            role::after_snapshot(mode, skipped_erasures, settings, ownership, caller).await?;
+            role::after_snapshot(mode, applied, settings, ownership, caller).await?;
         }
         remove(&due)?;
     }

@@ -11,10 +11,11 @@ use std::{
 
 use chat_proto::{
     frame::{Body, GroupState, group_change::Kind},
-    ids::{MsgId, SessionId},
+    ids::{MsgId, SessionId, UserId},
 };
 use chatd_core::rpc::request::Request;
 use chatd_core::rpc::service::Call;
+use chatd_core::rpc::service::erasure::Found;
 use chatd_core::rpc::session::ToSession;
 use chatd_core::schema::command::accounts::{Account, AccountChange};
 use chatd_core::schema::command::groups::GroupOp;
@@ -85,7 +86,7 @@ pub(crate) struct Removal {
     /// The end of a sanction, or the time before which tokens are refused. It is 0 without one.
     #[serde(default)]
     pub until_ms: u64,
-    /// The user's name, if the request has it. The backup may lack that user.
+    /// The user's name, unless it was erased. The backup may lack that user.
     #[serde(default)]
     pub name: String,
     #[serde(default)]
@@ -102,6 +103,12 @@ pub(crate) struct Removal {
     /// Whether a device has revoked itself, which spares its tokens.
     #[serde(default)]
     pub is_sign_out: bool,
+    /// The expiry in ms and the digest of each token that the user's revoked devices have used.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tokens: Vec<(u64, u64)>,
+    /// Whether the record was stored while its user's shard did not answer. A complete one follows, if the node lasts.
+    #[serde(default)]
+    pub is_incomplete: bool,
 }
 
 impl Removal {
@@ -118,6 +125,36 @@ impl Removal {
             by_ban: false,
             endpoints: Vec::new(),
             is_sign_out: false,
+            tokens: Vec::new(),
+            is_incomplete: false,
+        }
+    }
+
+    /// The user whose shard must be asked before the record is stored.
+    pub(crate) fn user_to_read(&self) -> Option<UserId> {
+        match self.subject {
+            Subject::Sanction { group: Some(_), .. } if self.reason.is_empty() => None,
+            Subject::Device { .. } if self.is_sign_out => None,
+            Subject::Tokens { user }
+            | Subject::Device { user, .. }
+            | Subject::Sanction { user, .. } => Some(UserId(user)),
+            _ => None,
+        }
+    }
+
+    /// Adds what the backup may lack of the user, and keeps the texts of an erased user out of the destination.
+    pub(crate) fn add_account(&mut self, account: Found) {
+        self.is_incomplete = false;
+        if matches!(self.subject, Subject::Device { .. }) {
+            let tokens = account.revoked_tokens.iter();
+            self.tokens = tokens.map(|it| (it.expires_ms, it.digest)).collect();
+        }
+        if account.erased.is_some_and(|it| it.is_vacant) {
+            self.clear_texts();
+        } else if self.name.is_empty()
+            && !matches!(self.subject, Subject::Sanction { group: Some(_), .. })
+        {
+            self.name = account.name;
         }
     }
 
@@ -362,7 +399,10 @@ impl Recorder {
         waiting.removals.iter().take(limit).cloned().collect()
     }
 
-    pub(crate) fn forget(&self, count: usize) {
-        lock(&self.waiting).removals.drain(..count);
+    /// Forgets the oldest removals. Those of them that are `unfinished` wait again.
+    pub(crate) fn forget(&self, count: usize, unfinished: Vec<Removal>) {
+        let mut waiting = lock(&self.waiting);
+        waiting.removals.drain(..count);
+        waiting.removals.extend(unfinished);
     }
 }

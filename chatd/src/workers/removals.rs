@@ -16,12 +16,14 @@ use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::replication::router;
 use chatd_core::rpc::request::{GroupRead, Request, ToShard};
 use chatd_core::rpc::service::{Call, erasure};
+use chatd_core::rpc::session::{Origin, ToSession};
 use chatd_core::runtime::dispatch::acting::Actor;
 use chatd_core::schema::command::accounts::{Account, AccountChange, RevokeDevice};
 use chatd_core::schema::command::media::{MediaChange, MediaStep};
 use chatd_core::schema::command::permissions::PolicyChange;
 use chatd_core::schema::command::queues::{ApiKey, ApiKeyChange, Endpoint, WebhookChange};
 use chatd_core::schema::command::sanction::SanctionChange;
+use chatd_core::schema::rows::account::Token;
 use chatd_core::schema::rows::policy::AppLimits;
 use chatd_core::schema::settings::subscription::Subscription;
 use futures_util::{StreamExt as _, stream};
@@ -48,7 +50,7 @@ const OPERATION_ATTEMPTS: usize = 3;
 
 /// Repeats the removals that no later record has undone. It waits for leaders, and returns a line for each failure.
 pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<String> {
-    records.sort_by_key(|it| it.unix_ms);
+    records.sort_by_key(|it| (it.unix_ms, !it.is_incomplete));
     let mut newest = BTreeMap::<(String, Subject), Removal>::new();
     for mut record in records {
         let key = (record.app.clone(), record.subject.clone());
@@ -100,6 +102,8 @@ async fn until_repeated(caller: &Caller, removal: &Removal) -> Option<String> {
         let refusal = Box::pin(repeat_one(caller, removal)).await.err()?;
         attempts += 1;
         let may_pass = match refusal.code {
+            // The record lacks the name with which the user would have been created.
+            Code::NotFound if removal.is_incomplete => false,
             // The backup does not have the subject, or has its removal already.
             Code::NotFound | Code::MessageDeleted => return None,
             Code::Damaged | Code::Internal => attempts < FAULTY_ATTEMPTS,
@@ -146,15 +150,7 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
             let change = AccountChange::TokensNotBefore(removal.until_ms);
             change_account(caller, removal, user, change).await
         }
-        Subject::Device { user, device } => {
-            let revoke = RevokeDevice {
-                device,
-                even_unknown: true,
-                is_sign_out: removal.is_sign_out
-                    && caller.check_feature(Feature::DeviceTokens).is_ok(),
-            };
-            change_account(caller, removal, user, AccountChange::RevokeDevice(revoke)).await
-        }
+        Subject::Device { user, device } => revoke_device(caller, removal, user, device).await,
         Subject::Sanction {
             group,
             user,
@@ -200,6 +196,28 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
 
 fn new_op_id() -> Bytes {
     uuid::Uuid::now_v7().into_bytes().to_vec().into()
+}
+
+async fn revoke_device(
+    caller: &Caller,
+    removal: &Removal,
+    user: u64,
+    device: u64,
+) -> Result<(), Refusal> {
+    let has_tokens = caller.check_feature(Feature::DeviceTokens).is_ok();
+    let tokens = removal.tokens.iter().filter(|_| has_tokens);
+    let revoke = RevokeDevice {
+        device,
+        even_unknown: true,
+        is_sign_out: removal.is_sign_out && has_tokens,
+        tokens: Vec::from_iter(tokens.map(|&(expires_ms, digest)| Token { expires_ms, digest })),
+    };
+    change_account(caller, removal, user, AccountChange::RevokeDevice(revoke)).await?;
+    if removal.is_incomplete || !has_tokens && !removal.tokens.is_empty() {
+        let valid = "the device's tokens may still be valid: revoke all tokens of the user";
+        return Err(Refusal::new(Code::Unsupported, valid));
+    }
+    Ok(())
 }
 
 async fn suspend(caller: &Caller, app: &str) -> Result<(), Refusal> {
@@ -312,9 +330,10 @@ async fn remove_member(
     user: u64,
 ) -> Result<(), Refusal> {
     let (app, id) = (&removal.app, group_id(group)?);
-    if !is_member(caller, app, id, user).await?
+    let is_member = is_member(caller, app, id, user).await?;
+    if !is_member && removal.by_ban
         || newer::has_group(caller, removal, id).await?
-        || newer::has_member(caller, removal, id, user).await?
+        || is_member && newer::has_member(caller, removal, id, user).await?
     {
         return Ok(());
     }
@@ -324,7 +343,18 @@ async fn remove_member(
             group,
             members: vec![user],
         };
-        return with_successor(caller, app, id, user, Body::GroupRemove(remove)).await;
+        if is_member {
+            return with_successor(caller, app, id, user, Body::GroupRemove(remove)).await;
+        }
+        // The user has joined after the backup. Before feature level 7, no removal keeps a user out.
+        if caller.check_feature(Feature::Removals).is_ok() {
+            let salt = rand::random();
+            as_server(caller, app, |it, origin| {
+                it.bar_join(remove.clone(), origin, salt)
+            })
+            .await?;
+        }
+        return Ok(());
     }
     // Unlike a removal, a short ban lets the user join again. A ban that still holds has a record of its own.
     let ban = frame::GroupSanction {
@@ -392,29 +422,31 @@ async fn change_account(
     caller.request(build).await.map(drop)
 }
 
-async fn change_group(caller: &Caller, app: &str, frame: Body) -> Result<(), Refusal> {
-    let (map, limits, salt) = (caller.map(), Limits::default(), rand::random());
-    let actor = Actor::new(
-        app,
-        SERVER_NAME,
-        &limits,
-        &map,
+/// Submits the request that `build` makes in the server's name.
+async fn as_server(
+    caller: &Caller,
+    app: &str,
+    build: impl Fn(Actor<'_>, Origin) -> Result<ToShard, Refusal>,
+) -> Result<ToSession, Refusal> {
+    let (map, limits, level) = (
+        caller.map(),
+        Limits::default(),
         caller.shards.peers().level(),
     );
-    let build = |origin| actor.group_op(frame.clone(), origin, salt);
-    caller.request(build).await.map(drop)
+    let actor = || Actor::new(app, SERVER_NAME, &limits, &map, level);
+    caller.request(|origin| build(actor(), origin)).await
+}
+
+async fn change_group(caller: &Caller, app: &str, frame: Body) -> Result<(), Refusal> {
+    let salt = rand::random();
+    let changed = as_server(caller, app, |it, origin| {
+        it.group_op(frame.clone(), origin, salt)
+    });
+    changed.await.map(drop)
 }
 
 async fn delete_group(caller: &Caller, removal: &Removal, id: u64) -> Result<(), Refusal> {
     let (app, group) = (&removal.app, group_id(id)?);
-    let (map, limits) = (caller.map(), Limits::default());
-    let actor = Actor::new(
-        app,
-        SERVER_NAME,
-        &limits,
-        &map,
-        caller.shards.peers().level(),
-    );
     loop {
         let read = GroupRead::Members {
             cursor: Bytes::new(),
@@ -433,8 +465,10 @@ async fn delete_group(caller: &Caller, removal: &Removal, id: u64) -> Result<(),
             members,
         };
         let salt = rand::random();
-        let deleted = caller.frame(|origin| actor.delete_group(&remove, origin, salt));
-        let is_empty = matches!(deleted.await?, Body::GroupState(it) if it.members == 0);
+        let deleted = as_server(caller, app, |it, origin| {
+            it.delete_group(&remove, origin, salt)
+        });
+        let is_empty = matches!(deleted.await?, ToSession::Answer { body: Body::GroupState(it), .. } if it.members == 0);
         if is_empty || page.members.is_empty() {
             return Ok(());
         }
@@ -447,23 +481,15 @@ async fn delete_message(
     user: UserId,
     frame: Body,
 ) -> Result<(), Refusal> {
-    let (map, limits) = (caller.map(), Limits::default());
-    let actor = Actor::new(
-        app,
-        SERVER_NAME,
-        &limits,
-        &map,
-        caller.shards.peers().level(),
-    )
-    .with_id(user);
     for attempt in 0..OPERATION_ATTEMPTS {
-        let build = |origin| {
+        let build = |actor: Actor<'_>, origin| {
+            let actor = actor.with_id(user);
             let first = actor.operation(frame.clone(), origin)?;
             let mut chain = std::iter::successors(Some(first), |it| actor.build_fallback(it));
             let missing = || Refusal::new(Code::NotFound, "no such message");
             chain.nth(attempt).ok_or_else(missing)
         };
-        match caller.request(build).await {
+        match as_server(caller, app, build).await {
             Err(refusal) if refusal.code == Code::NotFound => {}
             answer => return answer.map(drop),
         }

@@ -88,6 +88,10 @@ impl Dispatcher {
         loop {
             sleep(REFRESH).await;
             lanes.retain(|_, lane| !lane.is_finished());
+            if !self.ownership.may_deliver() {
+                lanes.values().for_each(JoinHandle::abort);
+                continue;
+            }
             let Ok(standing) = self.ownership.standing(&self.caller).await else {
                 continue;
             };

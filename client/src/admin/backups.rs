@@ -1,7 +1,7 @@
 //! The admin routes for backups. A request starts a job and returns at once, and
 //! [`Admin::backup_status`] follows the job.
 
-use chat_admin::{BackupJob, BackupReport, BackupRequest, BackupStatus, Backups};
+use chat_admin::{BackupJob, BackupListing, BackupReport, BackupRequest, BackupStatus, Backups};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Admin, AdminError, typed::json};
@@ -39,6 +39,14 @@ impl Admin {
     /// # Errors
     /// [`AdminError`], with HTTP 502 if the destination cannot be read.
     pub async fn backups(&self) -> Result<Backups, AdminError> {
+        self.call("GET", BACKUPS, "").await
+    }
+
+    /// Like [`Self::backups`], with what each backup lacks.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 502 if the destination cannot be read.
+    pub async fn backup_listing(&self) -> Result<BackupListing, AdminError> {
         self.call("GET", BACKUPS, "").await
     }
 
@@ -83,6 +91,15 @@ impl Admin {
     pub async fn promote_if_stopped(&self) -> Result<BackupReport, AdminError> {
         self.call("POST", "/v1/promote", r#"{"if_stopped": true}"#)
             .await
+    }
+
+    /// Like [`Self::promote_if_stopped`], also for a copy that has deleted files of its source.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 502 if the lease cannot be read.
+    pub async fn promote_and_delete_files(&self) -> Result<BackupReport, AdminError> {
+        let request = r#"{"if_stopped": true, "delete_files": true}"#;
+        self.call("POST", "/v1/promote", request).await
     }
 }
 

@@ -1,5 +1,7 @@
 //! `/v1/backups` and `/v1/backup-status`: online backups, and the jobs that create, verify and delete them.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -132,6 +134,8 @@ pub struct BackupReport {
     pub other_clusters: Vec<String>,
     /// The IDs of related clusters that also write to `backup.url` or `media.url`. Nothing that they may need is deleted.
     pub shared_with: Vec<String>,
+    /// Those of them that have replaced this cluster. It deletes no media file until it is promoted.
+    pub replaced_by: Vec<String>,
     /// The newest complete verification of the newest backup at that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<BackupVerification>,
@@ -165,6 +169,8 @@ pub enum ClusterRole {
 pub struct PromoteRequest {
     /// Whether a copy stays one until this node has seen the source's lease expire. Repeat the request until then.
     pub if_stopped: bool,
+    /// Whether a copy is promoted although that removes the files that it has deleted from its source's storage.
+    pub delete_files: bool,
 }
 
 /// The result of reading a whole backup.
@@ -215,4 +221,16 @@ pub struct Backups {
     pub destination: String,
     /// The backups, oldest first.
     pub backups: Vec<Backup>,
+}
+
+/// The backups in the destination, and what they lack.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupListing {
+    /// The backups.
+    #[serde(flatten)]
+    pub list: Backups,
+    /// The number of media files that a backup lacks, by its ID. A complete backup has no entry.
+    pub missing_media_files: BTreeMap<String, u64>,
 }

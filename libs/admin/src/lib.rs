@@ -29,8 +29,8 @@ mod status;
 pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, MODERATION_SCOPE};
 pub use apps::{App, AppLimits, Apps};
 pub use backups::{
-    Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, BackupStatus,
-    BackupVerification, Backups, ClusterRole, PromoteRequest,
+    Backup, BackupJob, BackupJobKind, BackupJobState, BackupListing, BackupReport, BackupRequest,
+    BackupStatus, BackupVerification, Backups, ClusterRole, PromoteRequest,
 };
 pub use bootstrap::{
     BootstrapMember, BootstrapParameters, BootstrapRequest, BootstrapResponse, DiscoveredNode,

@@ -21,15 +21,25 @@ pub(crate) struct Options {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
+    /// Also if that removes the files that were deleted in this copy from its source's media storage.
+    #[arg(long)]
+    delete_files: bool,
 }
 
-pub(super) async fn run(global: &Global, Options { yes }: Options) -> Result<(), Failure> {
+pub(super) async fn run(
+    global: &Global,
+    Options { yes, delete_files }: Options,
+) -> Result<(), Failure> {
     let admin = admin(global).await?;
     let warning = "This cluster will delete its source's media files and call its receivers, so the source must never run again. It lacks what the source accepted after the backup.";
     confirm(yes, "a promotion, which cannot be undone,", warning)?;
     let deadline = Instant::now() + Duration::from_secs(global.timeout);
     let report = loop {
-        let report = admin.promote_if_stopped().await?;
+        let report = if delete_files {
+            admin.promote_and_delete_files().await?
+        } else {
+            admin.promote_if_stopped().await?
+        };
         match report.role {
             ClusterRole::Owner => break report,
             _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,

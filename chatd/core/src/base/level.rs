@@ -181,7 +181,7 @@ pub enum Feature {
     Backend,
     /// A device records its tokens, and its revocation refuses them.
     DeviceTokens,
-    /// A group records whom somebody else has removed.
+    /// A group records whom somebody else has removed, and a restore records which removals it has repeated.
     Removals,
     /// A cursor that a data loss has made meaningless gets GAP.
     LostCursors,

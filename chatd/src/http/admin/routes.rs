@@ -15,6 +15,7 @@ mod maintenance;
 mod node;
 mod placement;
 mod probes;
+mod promotion;
 mod ranking;
 mod retention;
 mod settings;
@@ -85,7 +86,7 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
         .routes(routes!(placement::moves, placement::cancel_moves))
         .routes(routes!(backups::list_backups, backups::create_backup))
         .routes(routes!(backups::backup_status))
-        .routes(routes!(backups::promote))
+        .routes(routes!(promotion::promote))
         .routes(routes!(backups::verify_backup))
         .routes(routes!(backups::delete_backup))
         .routes(routes!(backups::forget_earlier_backups))

@@ -62,6 +62,8 @@ pub(crate) struct Admin {
     pub(super) last_clock_jump: std::sync::Mutex<Option<chat_admin::ClockJump>>,
     /// Set at the start, if the node has `backup.url`.
     pub(crate) backups: OnceLock<crate::object_storage::destination::Destination>,
+    /// Set once the shards run.
+    pub(crate) media: OnceLock<Arc<crate::object_storage::media::Media>>,
     /// Set when the data directory is open.
     shards: OnceLock<Shards>,
     /// Set unless this node is standalone.
@@ -79,6 +81,7 @@ impl Admin {
             parts,
             last_clock_jump: std::sync::Mutex::default(),
             backups: OnceLock::new(),
+            media: OnceLock::new(),
             shards: OnceLock::new(),
             membership: OnceLock::new(),
             topology: OnceLock::new(),

@@ -218,7 +218,7 @@ pub(super) async fn revoke_device(
     let revoke = RevokeDevice {
         device: context.id("device")?,
         even_unknown: true,
-        is_sign_out: false,
+        ..RevokeDevice::default()
     };
     change(
         &context,

@@ -40,7 +40,10 @@ pub async fn list_backups(settings: &Settings) -> Result<String> {
             Ok(it) => [
                 rfc3339(it.created_ms),
                 HumanBytes(it.bytes).to_string(),
-                it.label,
+                match it.missing_files {
+                    0 => it.label,
+                    count => format!("(lacks {count} media files) {}", it.label),
+                },
             ],
             Err(error) => ["-".into(), "-".into(), format!("{error:#}")],
         };

@@ -4,7 +4,8 @@
 //! once it is older than every backup.
 
 use anyhow::{Result, anyhow};
-use chatd_core::schema::command::backup::Backups;
+use chatd_core::schema::command::backup::{Backups, RepeatedRemovals};
+use chatd_core::schema::rows::keys;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ use crate::shards::removals::Removal;
 pub(crate) const UNREPEATED: &str = "UNREPEATED_REMOVALS";
 /// The difference between the nodes' clocks that is tolerated. A removal this long before a backup is repeated too.
 const SKEW_MS: u64 = 5_000;
+/// The most recent lists that a restore records as repeated. Its promotion repeats the others again.
+const MAX_RECENT_LISTS: usize = 32;
 const DAY_MS: u64 = 86_400_000;
 
 /// One object. Its ancestors stay readable, so that a restore needs no key of an unrelated cluster.
@@ -46,6 +49,10 @@ fn folder(cluster: u64) -> Path {
 fn parse_name(name: &str) -> Option<(u64, &str)> {
     let (unix_ms, hash) = name.split_once('-').filter(|it| layout::is_hash(it.1))?;
     Some((unix_ms.parse().ok()?, hash))
+}
+
+fn digest_of(path: &Path) -> u64 {
+    keys::word(blake3::hash(path.as_ref().as_bytes()).as_bytes(), 0)
 }
 
 impl Repository {
@@ -122,24 +129,32 @@ impl Repository {
         }
     }
 
-    /// The removals since `backup_ms` of `origin`, and of the clusters that have replaced it. The objects from before
-    /// `read_ms` are skipped.
+    /// The removals since `backup_ms` of `origin`, and of the clusters that have replaced it, and how far they were
+    /// read. What an `earlier` call has read is skipped.
     pub(crate) async fn removals(
         &self,
         origin: u64,
         backup_ms: u64,
-        read_ms: u64,
-    ) -> Result<Vec<Removal>> {
-        let from_ms = backup_ms.max(read_ms).saturating_sub(SKEW_MS);
+        earlier: Option<&RepeatedRemovals>,
+    ) -> Result<(Vec<Removal>, RepeatedRemovals)> {
+        let earlier = earlier.cloned().unwrap_or_default();
+        let from_ms = backup_ms.max(earlier.read_ms).saturating_sub(SKEW_MS);
+        let mut read = RepeatedRemovals {
+            read_ms: clock::now().unix_ms,
+            recent_lists: Vec::new(),
+        };
         let ids = self.ids(&[origin]).await?;
         let newest_ms = ids.iter().filter_map(|it| time_of_id(&it.1)).max();
         let mut all = Vec::new();
         for cluster in self.clusters().await? {
             // A descendant has not replaced a source that has made a backup since.
             let outlived_ms = newest_ms.filter(|_| cluster != origin).unwrap_or(0);
-            let objects = self
+            let mut objects = self
                 .removal_objects(cluster, from_ms.max(outlived_ms), u64::MAX)
                 .await?;
+            objects.retain(|it| !earlier.recent_lists.contains(&digest_of(&it.1)));
+            let recent = objects.iter().filter(|it| it.0 + SKEW_MS >= read.read_ms);
+            read.recent_lists.extend(recent.map(|it| digest_of(&it.1)));
             let mut reads = stream::iter(objects)
                 .map(|(unix_ms, path)| async move {
                     anyhow::Ok((unix_ms, self.get(&path).await?, path))
@@ -164,7 +179,8 @@ impl Repository {
             }
         }
         all.retain(|it| it.unix_ms + SKEW_MS >= backup_ms);
-        Ok(all)
+        read.recent_lists.truncate(MAX_RECENT_LISTS);
+        Ok((all, read))
     }
 
     /// Whether the lists reach back to a disk with this state. They begin with the oldest backup.

@@ -384,7 +384,9 @@ impl Runner {
         let repository = upload.repository;
         let Plan { layout, base, .. } = &upload.plan;
         let media = self.upload_media_of_format_1(upload).await?;
-        let uploaded = stream::iter(self.until_uploaded(job).await?);
+        let uploaded = self.until_uploaded(job).await?;
+        let missing_files = uploaded.iter().map(|it| it.missing_files).sum();
+        let uploaded = stream::iter(uploaded);
         let entries = uploaded.map(|it| read_back(upload, it)).buffered(REQUESTS);
         let (shards, of_media): (Vec<_>, Vec<_>) = entries.try_collect().await.context(
             "the uploaded objects cannot be read back: `backup.url` must name the same bucket or \
@@ -436,6 +438,7 @@ impl Runner {
             media,
             shard_media,
             checked_ms: base.as_ref().map_or(job.started_ms, |it| it.checked_ms),
+            missing_files,
             layout: layout.clone(),
         };
         let cluster = jobs.cluster;

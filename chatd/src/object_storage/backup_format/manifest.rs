@@ -64,6 +64,9 @@ pub(crate) struct Manifest {
     /// The `created_ms` of the newest backup up to this one that did a full check.
     #[serde(default)]
     pub(in crate::object_storage) checked_ms: u64,
+    /// The media files that the cluster listed and of which no copy existed.
+    #[serde(default)]
+    pub(in crate::object_storage) missing_files: u64,
 }
 
 /// What a list of backups keeps of a manifest.
@@ -73,6 +76,7 @@ pub(crate) struct Summary {
     pub(crate) version: String,
     pub(crate) shards: u16,
     pub(crate) bytes: u64,
+    pub(crate) missing_files: u64,
     /// The ID of its encryption key.
     pub(in crate::object_storage) key: Option<u64>,
 }
@@ -117,6 +121,7 @@ impl Manifest {
         Summary {
             shards: self.shard_count(),
             bytes: self.bytes(),
+            missing_files: self.missing_files,
             label: self.label,
             created_ms: self.created_ms,
             version: self.version,
@@ -240,6 +245,7 @@ mod tests {
             media: None,
             shard_media: [(1, shard.clone())].into(),
             checked_ms: 1,
+            missing_files: 0,
             layout: Layout::format_1(7),
             shards: vec![shard; 3],
             doublings: 1,

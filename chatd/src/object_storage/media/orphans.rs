@@ -1,5 +1,6 @@
 //! Removes erased users' files that no row names. Only a restore leaves such files: those that were uploaded after
-//! the backup, those of a lost shard, and those that a copy had to leave to its source.
+//! the backup, those of a lost shard, and those that a copy had to leave to its source. It also counts the files that
+//! a copy has left so, before its promotion removes them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,11 +9,14 @@ use std::{
 
 use chat_proto::{error::Refusal, media::Address};
 use chatd_core::base::level::Feature;
+use chatd_core::rpc::service::media::{MediaQuery, PAGE_FILES};
+use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::backup::{BackupStep, Provenance};
-use chatd_core::schema::command::media::MediaFile;
+use chatd_core::schema::command::media::{ENDED_MS, MediaFile};
 
 use super::Media;
 use crate::object_storage::backup_jobs;
+use crate::shards::caller::unexpected;
 
 impl Media {
     /// Removes the files that predate their user's erasure, whose time is in `erased_ms`. A later file belongs to a new
@@ -68,6 +72,45 @@ impl Media {
             }
         }
         Ok(owners)
+    }
+
+    /// A lower bound on the deleted files and those of `erased` users that the storage still has. A shard shows only its
+    /// first page of deleted files, so a full page counts whether or not the storage has those.
+    pub(crate) async fn count_deleted(&self, erased: BTreeSet<u64>) -> Result<usize, Refusal> {
+        let Some(store) = &self.store else {
+            return Ok(0);
+        };
+        let (mut deleted, mut counted) = (BTreeSet::new(), BTreeSet::new());
+        for shard in Vec::from_iter(self.caller.shards.walk_order()) {
+            for query in [MediaQuery::Due, MediaQuery::UsedUntil(ENDED_MS)] {
+                let read = self.caller.call(shard, Call::Read(Query::Media(query)));
+                let Reply::Media(rows) = read.await? else {
+                    return Err(unexpected());
+                };
+                let gone = rows.files.iter().filter(|it| self.is_gone(it));
+                let gone = gone.map(MediaFile::address);
+                if rows.files.len() == PAGE_FILES {
+                    counted.extend(gone);
+                } else {
+                    deleted.extend(gone);
+                }
+            }
+        }
+        let users = deleted.iter().map(|it| it.user).chain(erased.clone());
+        let stored = store.files_of(users.collect()).await;
+        for (address, _) in stored.map_err(|error| self.failed(error))? {
+            if deleted.contains(&address)
+                || erased.contains(&address.user) && !self.is_kept(address).await?
+            {
+                counted.insert(address);
+            }
+        }
+        Ok(counted.len())
+    }
+
+    async fn is_kept(&self, address: Address) -> Result<bool, Refusal> {
+        let file = super::file_at(&self.caller, address).await?;
+        Ok(file.is_some_and(|it| !self.is_gone(&it)))
     }
 
     async fn is_listed(&self, address: Address) -> Result<bool, Refusal> {

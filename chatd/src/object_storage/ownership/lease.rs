@@ -66,6 +66,9 @@ pub(super) struct Lease {
     pub duration_s: u64,
     pub renewed_ms: u64,
     pub has_backups: bool,
+    /// Orders the related owners of a location. A new owner takes a higher number than those whose leases it finds.
+    #[serde(default)]
+    pub term: u32,
     /// The times of the renewals that a reader has found. The holder's clock may have gone back between them.
     #[serde(skip)]
     pub renewals: BTreeSet<u64>,
@@ -120,7 +123,8 @@ impl Lease {
 
     fn has_terms_of(&self, other: &Self) -> bool {
         self.holder == other.holder
-            && (self.duration_s, self.has_backups) == (other.duration_s, other.has_backups)
+            && (self.duration_s, self.has_backups, self.term)
+                == (other.duration_s, other.has_backups, other.term)
     }
 
     /// Writes the lease. A bucket may keep every version of an object, or refuse to overwrite it, so there a renewal

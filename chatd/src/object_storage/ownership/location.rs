@@ -22,6 +22,10 @@ pub(crate) struct Access {
     pub is_read_only: bool,
     /// The related clusters that use the location too. Nothing that they may need is deleted.
     pub shared_with: Vec<u64>,
+    /// Those of them that have replaced this cluster. They count even if their leases have expired.
+    pub successors: Vec<u64>,
+    /// Whether one of those may still run.
+    pub has_live_successor: bool,
     /// Whether a cluster with another history has a lease there, even an expired one, or the leases are denied.
     pub may_have_unrelated: bool,
 }
@@ -66,6 +70,12 @@ pub(super) fn is_denied(error: &anyhow::Error) -> bool {
         .is_some_and(|it| it.kind == ErrorKind::Credentials)
 }
 
+/// The term of a holder's leases as an owner, if it has any.
+fn own_term<'a>(leases: impl Iterator<Item = &'a Lease>, own: &Holder) -> Option<u32> {
+    let owned = leases.filter(|it| it.kind != Kind::Copy && own.is(&it.holder));
+    owned.map(|it| it.term).max()
+}
+
 impl Location {
     pub(super) fn new(
         setting: &'static str,
@@ -108,13 +118,32 @@ impl Location {
             kind: of.kind(),
             duration_s: self.lease_s,
             has_backups: of.has_backups,
+            term: 0,
             renewed_ms: clock::now().unix_ms,
             renewals: BTreeSet::new(),
         }
     }
 
     pub(crate) async fn renew(&self, of: &Standing) -> Result<()> {
-        self.checked(self.lease(of).write(&*self.objects()?).await)
+        self.write_lease(of, false).await
+    }
+
+    /// Writes the lease. It keeps its term, unless it is an owner's first one or `takes_over`.
+    pub(super) async fn write_lease(&self, of: &Standing, takes_over: bool) -> Result<()> {
+        let (objects, mut lease) = (self.objects()?, self.lease(of));
+        if lease.kind != Kind::Copy {
+            let all = match Lease::read_all(&objects, &Holder::default()).await {
+                Err(error) if error.kind == ErrorKind::Credentials => BTreeMap::new(),
+                read => self.checked(read)?,
+            };
+            let owners = all
+                .values()
+                .filter(|it| it.kind != Kind::Copy && of.holder.is_related(&it.holder));
+            let next = owners.map(|it| it.term.saturating_add(1)).max();
+            let own = own_term(all.values(), &of.holder).filter(|_| !takes_over);
+            lease.term = own.or(next).unwrap_or(0);
+        }
+        self.checked(lease.write(&objects).await)
     }
 
     pub(super) async fn prune(&self, of: &Standing) -> Result<()> {
@@ -224,9 +253,13 @@ impl Location {
             it.is_of_relative(own)
                 || own.generation == UNKNOWN_GENERATION && own.is(&it.lease.holder)
         };
+        let term = own_term(all.iter().map(|it| &it.lease), own);
+        let is_successor =
+            |it: &&Seen| it.is_of_relative(own) && term.is_some_and(|own| it.lease.term > own);
+        let successors = all.iter().filter(is_successor);
         let shared_with: Vec<_> = all
             .iter()
-            .filter(|it| it.is_of_relative(own) && it.may_be_live())
+            .filter(|it| it.is_of_relative(own) && it.may_be_live() || is_successor(it))
             .map(|it| it.lease.holder.cluster)
             .collect();
         let mut is_read_only = is_copy
@@ -243,6 +276,8 @@ impl Location {
         Ok(Access {
             is_read_only,
             shared_with,
+            has_live_successor: successors.clone().any(Seen::may_be_live),
+            successors: successors.map(|it| it.lease.holder.cluster).collect(),
             may_have_unrelated: is_unknown
                 || all.iter().any(|it| !own.is_related(&it.lease.holder)),
         })

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use chatd_core::replication::placement::map::SYSTEM;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::location::Location;
@@ -48,7 +48,7 @@ impl Ownership {
                 sleep(interval * if is_shared { 2 } else { SURVEY_INTERVALS }).await;
             }
         };
-        join(join_all(renewals), surveys).await;
+        join3(join_all(renewals), surveys, self.watch_successors(&caller)).await;
     }
 
     /// Waits until this node has looked for the backups of other clusters once.
@@ -106,6 +106,7 @@ impl Ownership {
                 .filter(|it| !it.is_read_only)
             {
                 found.shared_with.extend(access.shared_with);
+                found.successors.extend(access.successors);
                 if caller.shards.leads(SYSTEM).await {
                     // A locked bucket refuses this until its lock ends.
                     drop(location.prune(standing).await);

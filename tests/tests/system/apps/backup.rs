@@ -13,6 +13,7 @@ mod load;
 mod manual;
 mod media;
 mod mounts;
+mod promotion;
 mod removals;
 mod retention;
 mod split;

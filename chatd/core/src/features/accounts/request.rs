@@ -58,6 +58,7 @@ pub(crate) fn revoke(ex: &mut Exchange<'_>, frame: frame::DeviceRevoke) -> Serve
         device: frame.device,
         even_unknown: false,
         is_sign_out: frame.device == ex.session.device.0 && ex.session.has(Feature::DeviceTokens),
+        tokens: Vec::new(),
     };
     change(ex, AccountChange::RevokeDevice(revoke))
 }

@@ -12,6 +12,7 @@ use crate::base::rules::Rules;
 use crate::replication::store::{Range, ReadRows, Unreadable};
 use crate::rpc::service::erasure::{Found, GroupOfUser, OutboxMark, Query};
 use crate::schema::command::erasure::Erasure;
+use crate::schema::rows::account::{Tokens, revoked_tokens_key};
 use crate::schema::rows::channel::{Index, index_key, membership_key};
 use crate::schema::rows::erasure::{
     self, OPEN, PAGE, RECORD, ROUND_END, RoundEnd, ledger_key, ledger_range, load_erased,
@@ -61,6 +62,11 @@ pub(crate) fn query(store: &impl ReadRows, query: Query) -> Result<Found, Unread
         }
         Query::User { user } => {
             found.erased = load_erased(store, user)?;
+            if let Some(profile) = store.load::<keys::Profile>(&keys::profile(user.key()))? {
+                found.name = String::from_utf8_lossy(&profile.name).into_owned();
+            }
+            let revoked = store.load::<Tokens>(&revoked_tokens_key(user))?;
+            found.revoked_tokens = revoked.unwrap_or_default().all;
             // A user who has never connected can be in a group, or be blocked.
             for family in [family::PROFILE, family::CONVERSATION, family::BLOCK] {
                 found.has_inbox |= !store

@@ -146,6 +146,9 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
             changes,
         )?;
     }
+    if op.bars_join {
+        moderation::apply::removals::bar_join(shard, op, &mut plan.row, changes)?;
+    }
     data::store_data(shard, op, &plan.row, changes)?;
     let state = apply(&found, &attempt, plan, changes)?;
     changes.answer(permit, Answer::Group(state));

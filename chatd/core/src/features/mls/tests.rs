@@ -60,7 +60,7 @@ fn revoke(world: &mut World, who: &Person, device: u64) {
     let revoke = RevokeDevice {
         device,
         even_unknown: false,
-        is_sign_out: false,
+        ..RevokeDevice::default()
     };
     change(world, who, AccountChange::RevokeDevice(revoke));
 }

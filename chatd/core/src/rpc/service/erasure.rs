@@ -6,6 +6,7 @@ use chat_proto::{
 };
 
 use crate::schema::command::erasure::Erasure;
+use crate::schema::rows::account::Token;
 use crate::schema::rows::erasure::{Erased, Ledger, State};
 
 /// A read for an erasure or an export. It fills only the named fields of [`Found`].
@@ -22,7 +23,7 @@ pub enum Query {
     },
     /// At a data shard: `state`, `highest_id` and `outboxes`.
     Shard,
-    /// At the user's shard: `erased` and `has_inbox`.
+    /// At the user's shard: `erased`, `has_inbox`, `name` and `revoked_tokens`.
     User {
         /// The user.
         user: UserId,
@@ -135,6 +136,12 @@ pub struct Found {
     /// In every answer, the number of shards if they have ever doubled, and otherwise 0.
     #[prost(uint32, tag = "80")]
     pub shards: u32,
+    /// The user's name. It is empty without a profile.
+    #[prost(string, tag = "100")]
+    pub name: String,
+    /// The tokens that the user's revoked devices have used.
+    #[prost(message, repeated, tag = "101")]
+    pub revoked_tokens: Vec<Token>,
 }
 
 /// The progress of an outbox.

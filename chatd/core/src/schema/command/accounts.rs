@@ -58,15 +58,13 @@ impl Account {
     /// The feature that the command needs.
     #[must_use]
     pub const fn feature(&self) -> Feature {
-        match self.change {
+        match &self.change {
             Some(AccountChange::Sanction(_)) => Feature::Moderation,
             Some(AccountChange::CheckedProfile(_)) => Feature::PublicTexts,
-            Some(
-                AccountChange::UseToken(_)
-                | AccountChange::RevokeDevice(RevokeDevice {
-                    is_sign_out: true, ..
-                }),
-            ) => Feature::DeviceTokens,
+            Some(AccountChange::UseToken(_)) => Feature::DeviceTokens,
+            Some(AccountChange::RevokeDevice(it)) if it.is_sign_out || !it.tokens.is_empty() => {
+                Feature::DeviceTokens
+            }
             _ => Feature::Accounts,
         }
     }
@@ -131,7 +129,7 @@ pub struct UseToken {
 }
 
 /// The device to revoke.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RevokeDevice {
     /// The device's number.
     #[prost(fixed64, tag = "1")]
@@ -142,4 +140,7 @@ pub struct RevokeDevice {
     /// The device revokes itself. Its tokens stay valid, because its user may sign in again with one.
     #[prost(bool, tag = "100")]
     pub is_sign_out: bool,
+    /// Further tokens to refuse. A restore names those that its backup does not know.
+    #[prost(message, repeated, tag = "101")]
+    pub tokens: Vec<Token>,
 }

@@ -213,6 +213,20 @@ pub struct Provenance {
     /// The newest `url_revision` of the source's webhooks. `receivers` has no room for those that have one.
     #[prost(uint64, tag = "15")]
     pub url_revision: u64,
+    /// The removals that the restore has repeated. It is absent before feature level 7.
+    #[prost(message, optional, tag = "16")]
+    pub repeated: Option<RepeatedRemovals>,
+}
+
+/// How far a restore has read the lists of removals. A promotion leaves those out, because the copy may have undone some.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RepeatedRemovals {
+    /// When the restore began to read, in ms since 1970.
+    #[prost(uint64, tag = "1")]
+    pub read_ms: u64,
+    /// The digests of the lists that it has read although, by another clock, they may be later than that.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub recent_lists: Vec<u64>,
 }
 
 impl Provenance {

@@ -93,6 +93,9 @@ pub struct GroupOp {
     /// The step of a deletion is not the first, and so must not delete a new group with the same id.
     #[prost(bool, tag = "100")]
     pub continues_deletion: bool,
+    /// The removal names users who are no members. It makes no event, and only keeps them from joining.
+    #[prost(bool, tag = "110")]
+    pub bars_join: bool,
 }
 
 /// An outbox entry that delivers a group message to the members in the destination shard.
@@ -259,6 +262,7 @@ impl GroupOp {
             .then_some(Feature::PublicTexts),
             self.follows_import.then_some(Feature::Backend),
             self.continues_deletion.then_some(Feature::KeyedDeletion),
+            self.bars_join.then_some(Feature::Removals),
         ]
         .into_iter()
         .flatten()

@@ -1,4 +1,4 @@
-//! `/v1/backups`, `/v1/backup-status` and `/v1/promote`: starts and shows backup jobs and the cluster's role, at any node.
+//! `/v1/backups` and `/v1/backup-status`: starts and shows backup jobs and the cluster's role, at any node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use axum::{
     http::StatusCode,
 };
 use chat_admin::{
-    Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, BackupStatus,
-    BackupVerification, Backups, ClusterRole, ErrorCode, PromoteRequest,
+    Backup, BackupJob, BackupJobKind, BackupJobState, BackupListing, BackupReport, BackupRequest,
+    BackupStatus, BackupVerification, Backups, ClusterRole, ErrorCode,
 };
 use chat_proto::error::{Code, Refusal};
 use chatd_core::base::level::Feature;
-use chatd_core::schema::command::backup::{self, BackupStep, EndBackupJob, JobKind, Role};
+use chatd_core::schema::command::backup::{self, EndBackupJob, JobKind, Role};
 
 use crate::base::clock;
 use crate::http::admin::error::ApiError;
@@ -37,19 +37,30 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lists the backups in the destination.
 #[utoipa::path(get, path = "/v1/backups", responses(
-    (status = OK, description = "The backups.", body = Backups),
+    (status = OK, description = "The backups.", body = BackupListing),
     (status = CONFLICT, description = "`backup.url` is not set.", body = String),
     (status = BAD_GATEWAY, description = "The destination cannot be read.", body = String),
 ))]
 pub(super) async fn list_backups(
     State(admin): State<Arc<Admin>>,
-) -> Result<Json<Backups>, ApiError> {
+) -> Result<Json<BackupListing>, ApiError> {
     let destination = destination(&admin)?;
     let found = read(async { destination.open()?.backups().await }).await?;
-    Ok(Json(Backups {
+    let mut listing = BackupListing::default();
+    for backup in &found {
+        if let Ok(manifest) = &backup.manifest
+            && manifest.missing_files > 0
+        {
+            listing
+                .missing_media_files
+                .insert(backup.id.clone(), manifest.missing_files);
+        }
+    }
+    listing.list = Backups {
         destination: destination.location.to_string(),
         backups: found.into_iter().map(shown_backup).collect(),
-    }))
+    };
+    Ok(Json(listing))
 }
 
 /// Starts a backup, and returns at once.
@@ -136,6 +147,7 @@ pub(super) async fn backup_status(
     let hex = |cluster: &u64| format!("{cluster:016x}");
     report.other_clusters = neighbours.with_backups.iter().map(hex).collect();
     report.shared_with = neighbours.shared_with.iter().map(hex).collect();
+    report.replaced_by = neighbours.successors.iter().map(hex).collect();
     report.verify_interval_s = admin
         .backups
         .get()
@@ -154,53 +166,6 @@ pub(super) async fn backup_status(
         last_success: jobs.last_success.map(shown_job),
     };
     Ok(Json(report))
-}
-
-/// Declares that a restored cluster replaces its source. A copy takes over when the source's lease has expired.
-/// An owner whose erasures keep unknown media files searches for them again.
-#[utoipa::path(post, path = "/v1/promote", request_body = PromoteRequest, responses(
-    (status = BAD_REQUEST, description = "The body is not valid.", body = String),
-    (status = BAD_GATEWAY, description = "The source's lease cannot be read.", body = String),
-    (status = OK, description = "The role and the jobs.", body = BackupReport),
-    (status = CONFLICT, description = "The cluster is not finalized, or it is no copy and its source has a lease that has not expired.", body = String),
-    (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
-))]
-pub(super) async fn promote(
-    State(admin): State<Arc<Admin>>,
-    body: Bytes,
-) -> Result<Json<BackupReport>, ApiError> {
-    let request: PromoteRequest = parse(&body).map_err(|error| {
-        let text = format!(r#"the body must be like {{"if_stopped": true}}: {error}"#);
-        ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, text)
-    })?;
-    let caller = caller(&admin)?;
-    let standing = admin
-        .parts
-        .ownership
-        .refresh(&caller)
-        .await
-        .map_err(refused)?;
-    if standing.provenance.role() != Role::Owner || standing.provenance.may_keep_files() {
-        if !standing.is_finalized {
-            return Err(conflict(
-                "a promotion needs feature level 6: run `chatctl cluster finalize`".into(),
-            ));
-        }
-        let role = standing.provenance.role();
-        // An unconfirmed cluster has no role in which it could wait, so it always checks.
-        let checks = role == Role::Unconfirmed
-            || request.if_stopped && (role.acts_as_copy() || standing.provenance.source_may_run);
-        if !checks || read(admin.parts.ownership.has_source_stopped(&standing)).await? {
-            backup_jobs::update(&caller, BackupStep::Promote(checks))
-                .await
-                .map_err(refused)?;
-        } else if !role.acts_as_copy() {
-            return Err(conflict(
-                "the source's lease has not expired: stop the source, and repeat this after its `backup.lease_s`".into(),
-            ));
-        }
-    }
-    backup_status(State(admin)).await
 }
 
 /// Starts to verify a backup, and returns at once.
@@ -329,7 +294,7 @@ pub(super) async fn forget_earlier_backups(
     Ok(Json(backup_status(State(admin)).await?.0.status))
 }
 
-fn parse<T: Default + serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+pub(super) fn parse<T: Default + serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     let text = chat_input::text::decode(body).map_err(|error| error.to_string())?;
     if text.trim().is_empty() {
         return Ok(T::default());
@@ -359,7 +324,7 @@ async fn begin(admin: &Admin, mut job: backup::BackupJob) -> Result<Json<BackupJ
     Ok(Json(shown_job(job)))
 }
 
-fn conflict(text: String) -> ApiError {
+pub(super) fn conflict(text: String) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, ErrorCode::Conflict, text)
 }
 
@@ -368,7 +333,7 @@ fn destination(admin: &Admin) -> Result<&Destination, ApiError> {
     admin.backups.get().ok_or_else(|| conflict(unset.into()))
 }
 
-fn caller(admin: &Admin) -> Result<Caller, ApiError> {
+pub(super) fn caller(admin: &Admin) -> Result<Caller, ApiError> {
     let caller = Caller::new(Arc::clone(&admin.parts.sessions), admin.shards()?.clone());
     let early =
         "backups need a finalized cluster: upgrade all nodes, then run `chatctl cluster finalize`";
@@ -378,7 +343,7 @@ fn caller(admin: &Admin) -> Result<Caller, ApiError> {
     Ok(caller)
 }
 
-fn refused(Refusal { code, message, .. }: Refusal) -> ApiError {
+pub(super) fn refused(Refusal { code, message, .. }: Refusal) -> ApiError {
     match code {
         Code::InvalidArgument => {
             ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, message)
@@ -389,7 +354,9 @@ fn refused(Refusal { code, message, .. }: Refusal) -> ApiError {
 }
 
 /// Awaits a read of the destination.
-async fn read<T>(reading: impl Future<Output = anyhow::Result<T>>) -> Result<T, ApiError> {
+pub(super) async fn read<T>(
+    reading: impl Future<Output = anyhow::Result<T>>,
+) -> Result<T, ApiError> {
     let failed = |text| ApiError::new(StatusCode::BAD_GATEWAY, ErrorCode::Unavailable, text);
     match tokio::time::timeout(TIMEOUT, reading).await {
         Ok(Ok(read)) => Ok(read),

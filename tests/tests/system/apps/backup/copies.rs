@@ -30,6 +30,8 @@ use crate::apps::backend::{Api, Endpoint, message};
 /// A source on a busy machine renews this lease in time.
 const LEASE: &str = "backup.lease_s=8";
 
+const PROMOTE: &str = "chatctl cluster promote --yes --delete-files";
+
 /// A node with one file each of ann and bob, and a backup.
 struct Source {
     members: Members,
@@ -189,10 +191,17 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
     manual.run(&copy, "chatctl --as dan send cat hello")?;
     own.wait_for("the copy's own webhook", |_| true);
 
+    // The source itself has removed the file of bob.
+    manual.fails(
+        &copy,
+        &manual.commands("Promote a copy"),
+        1,
+        "has deleted 2 or more",
+    )?;
     // A promotion is refused while the source runs. By its timeout the notification is due.
     manual.fails(
         &copy,
-        "chatctl cluster promote --yes --timeout 7",
+        "chatctl cluster promote --yes --delete-files --timeout 7",
         1,
         "nothing was changed",
     )?;
@@ -204,7 +213,7 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
     manual.run(&source.node, "chatctl backup verify")?;
     source.node.kill();
     fs::remove_dir_all(source.members.folder().join("media/files"))?;
-    manual.run(&copy, &manual.commands("Promote a copy"))?;
+    manual.run(&copy, PROMOTE)?;
     copy.wait_for_log("the media files are restored")?;
     ensure!(source.files() == 1, "only the file of cat is restored");
     ensure!(
@@ -260,7 +269,7 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
     }
     upload(manual, &source.node, "ann", "later.txt", b"later")?;
     source.node.kill();
-    manual.run(&copy, &manual.commands("Promote a copy"))?;
+    manual.run(&copy, PROMOTE)?;
     copy.wait_for_log("the search for the files of erased users is complete")?;
     copy.wait_for_log("the media files are restored")?;
     ensure!(source.files() == 2);
@@ -347,7 +356,7 @@ async fn a_restore_beside_a_stopped_source_changes_nothing_until_it_is_promoted(
         ensure!(copy.metric("chatd_restore_awaits_promotion")? > 0.0);
         ensure!(source.objects()? == before);
 
-        manual.run(&copy, &manual.commands("Promote a copy"))?;
+        manual.run(&copy, PROMOTE)?;
         manual.run(&copy, "chatctl backup create")?;
         manual.fails(
             &copy,

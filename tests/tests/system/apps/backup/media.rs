@@ -149,6 +149,10 @@ async fn lost_files_are_reported_and_a_restore_lists_what_it_cannot_recover() ->
     manual.fails(&node, "chatctl backup create", 5, warning)?;
     advises(&node, &[warning])?;
     ensure_contains!(
+        manual.run(&node, "chatctl backup list")?,
+        "(lacks 2 media files)"
+    );
+    ensure_contains!(
         admin(&node).metrics().await?.text,
         "chatd_backup_missing_media_files 2\n"
     );

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use chat_client::{Client, Config, Token};
 use chat_tests::{
     members::{Members, advises},
     node::Node,
@@ -138,6 +139,85 @@ fn a_restore_removes_a_former_owner_lets_an_ended_ban_end_and_reports_a_failure(
     );
     ensure!(!new.log().contains("the restore is complete"));
     advises(&new, &["UNREPEATED_REMOVALS"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_refuses_the_tokens_and_the_members_that_came_and_went_after_its_backup()
+-> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let key = members.folder().join("signing-key.pem");
+    fs::write(
+        &key,
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519)?.serialize_pem(),
+    )?;
+    let key = format!("api.signing_key_file={}", key.display());
+    let (mut old, api) = with_api(manual.backing_up(&members).set(&[&key]))?;
+    let open = create(&api, "open", &json!({"open": true}));
+    manual.run(&old, "chatctl backup create")?;
+    let sign_in = async |node: &Node, token: &Value, device| {
+        let token = Token::Fixed(text(&token["token"]).into());
+        let config = Config::new(node.websocket().parse()?, token, device);
+        anyhow::Ok(Client::connect(config).await.map(drop)?)
+    };
+    // The backup has bob, and lacks eve.
+    let [of_bob, of_eve, unused] = [("bob", 600), ("eve", 600), ("eve", 700)].map(|(user, ttl)| {
+        api.post(
+            &format!("/users/{user}/tokens"),
+            json!({"ttl_seconds": ttl}),
+        )
+    });
+    for token in [&of_bob, &of_eve] {
+        sign_in(&old, token, 7).await?;
+    }
+    api.ok("DELETE", "/users/bob/devices/7", Value::Null);
+    let mut eve = User::connect(&old, "eve", 1);
+    eve.must("deviceRevoke", json!({"device": "7"}));
+    let join = json!({"opId": "", "externalId": "open"});
+    eve.must("groupJoin", join.clone());
+    api.ok("DELETE", &format!("{open}/members/eve"), Value::Null);
+    drop(eve);
+    old.terminate()?;
+
+    let (new, api) = with_api(manual.restoring(&members).set(&[&key]))?;
+    let mut eve = User::connect(&new, "eve", 1);
+    assert_contains!(eve.ask("groupJoin", join).to_string(), "you were removed");
+    api.post(&format!("{open}/members"), json!({"members": ["eve"]}));
+    for token in [&of_bob, &of_eve] {
+        assert_contains!(
+            sign_in(&new, token, 8).await.unwrap_err().to_string(),
+            "revoked"
+        );
+    }
+    ensure!(!new.data().join("UNREPEATED_REMOVALS").exists());
+    sign_in(&new, &unused, 8).await
+}
+
+#[test]
+fn a_promotion_repeats_only_the_bans_that_the_copy_has_not_repeated() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let (mut source, api) = with_api(manual.backing_up(&members).set(&[SHORT_LEASE]))?;
+    manual.run(&source, "chatctl backup create")?;
+    let users = ["lifted", "banned-again"];
+    let ban = |user| format!("/users/{user}/sanctions/ban");
+    for user in users {
+        api.put(&ban(user), json!({}));
+    }
+    until("the bans are stored", || {
+        is_stored(manual.folder(), users[1])
+    });
+    let (copy, at_copy) = with_api(manual.restoring(&members))?;
+    let is_banned = |user| !at_copy.all(&format!("/users/{user}/sanctions")).is_empty();
+    assert_eq!(users.map(is_banned), [true, true]);
+    for user in users {
+        at_copy.ok("DELETE", &ban(user), Value::Null);
+    }
+    api.put(&ban(users[1]), json!({}));
+    source.terminate()?;
+    manual.run(&copy, "chatctl cluster promote --yes")?;
+    assert_eq!(users.map(is_banned), [false, true]);
+    Ok(())
 }
 
 #[test]

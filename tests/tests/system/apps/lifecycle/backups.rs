@@ -97,7 +97,7 @@ impl Life {
         }
         site.settle()?;
         self.content.check(&site.access())?;
-        site.run("cluster promote --yes")?;
+        site.run("cluster promote --yes --delete-files")?;
         site.run("cluster retention --resume --yes").map(drop)
     }
 

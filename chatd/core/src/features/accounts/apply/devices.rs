@@ -131,11 +131,11 @@ pub(crate) fn revoke(
     changes.notice(Notice::Account(user, AccountNotice::Revoked(device)));
     if revoke.is_sign_out {
         keep_tokens(shard, user, device, changes)?;
-    } else if let Some(used) = used {
+    } else if used.is_some() || !revoke.tokens.is_empty() {
         add_tokens(
             shard,
             revoked_tokens_key(user),
-            &used.all,
+            &[&used.unwrap_or_default().all[..], &revoke.tokens].concat(),
             REVOKED_TOKENS,
             changes,
         )?;

@@ -75,7 +75,7 @@ fn the_oldest_revocation_makes_room_for_a_new_one() {
             AccountChange::RevokeDevice(RevokeDevice {
                 device,
                 even_unknown,
-                is_sign_out: false,
+                ..RevokeDevice::default()
             }),
         );
     }

@@ -118,6 +118,7 @@ pub(crate) fn plan(found: &GroupRequest<'_>, home: Home) -> Stepped<(Permit, Pla
         Ok(Kind::Created) => create(found, same),
         Ok(Kind::Renamed) => rename(found, same),
         Ok(Kind::Added) => add(found, same),
+        Ok(Kind::Removed) if op.bars_join => Ok(Plan { idle: true, ..same }),
         Ok(Kind::Removed) => remove(found, &access, same),
         Ok(Kind::Left) => leave(found, same),
         Ok(Kind::Role) => role(found, same),

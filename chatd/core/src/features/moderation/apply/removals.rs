@@ -11,7 +11,7 @@ use chat_proto::{
 use crate::access::relations;
 use crate::schema::command::groups::GroupOp;
 use crate::schema::rows::family;
-use crate::schema::rows::group::Group;
+use crate::schema::rows::group::{self, Group, GroupHead};
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::moderation::{Removal, removal_key};
 use crate::schema::view::{Stepped, View};
@@ -61,6 +61,21 @@ pub(crate) fn record(
         row.removals += 1;
         changes.put(key, &Removal { msg_id });
     }
+    Ok(())
+}
+
+/// Records the removal of users who are no members, as of the group's newest event.
+pub(crate) fn bar_join(
+    shard: &View<'_>,
+    op: &GroupOp,
+    row: &mut Group,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let id = GroupId(op.group);
+    let head: GroupHead = shard.load(&group::head_key(id))?.unwrap_or_default();
+    let users = Vec::from_iter(op.members.iter().map(|it| UserId(it.user)));
+    record(shard, op, row, &users, MsgId(head.msg_id), changes)?;
+    changes.put(group::group_key(id), row);
     Ok(())
 }
 

@@ -64,7 +64,7 @@ fn revoke(world: &mut World, who: &Person) {
     let revoke = RevokeDevice {
         device: 1,
         even_unknown: false,
-        is_sign_out: false,
+        ..RevokeDevice::default()
     };
     account(world, who, AccountChange::RevokeDevice(revoke));
 }

@@ -67,7 +67,7 @@ fn a_device_of_an_erased_name_can_be_revoked() {
         change: Some(AccountChange::RevokeDevice(RevokeDevice {
             device: 7,
             even_unknown: true,
-            is_sign_out: false,
+            ..RevokeDevice::default()
         })),
     };
     let home = shards.home(alice.user().key());
