@@ -195,6 +195,23 @@ fn a_standalone_node_answers_as_the_release_did_and_accepts_writes() -> Result<(
 }
 
 #[test]
+fn a_file_of_level_six_ends_with_its_message_after_the_finalization() -> Result<()> {
+    let quick = ["media.upload_timeout_s=1"];
+    let run = Run::standalone(&Build::current()?, "3b3db29e", &quick)?;
+    run.chatctl("cluster finalize")?;
+    for app in ["flushed", "logged"] {
+        let history = run.chatctl(&format!("--as alice@{app} history bob"))?;
+        let has_file = |it: &&Value| it["message"]["content"]["media"].is_object();
+        let sent = history.iter().find(has_file).context("a file was sent")?;
+        let id = sent["msgId"].as_str().context("an event has an id")?;
+        assert_file_is_served(&run, app)?;
+        run.chatctl(&format!("--as alice@{app} delete bob {id} --everyone"))?;
+        run.wait_for(&format!("--as alice@{app} media list"), <[_]>::is_empty)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_restored_backup_answers_as_the_release_did_and_accepts_writes() -> Result<()> {
     for release in RELEASES {
         let mut run = Run::restored(&Build::current()?, release)?;

@@ -38,6 +38,10 @@ const OPEN_BODIES: &[(&str, &str)] = &[
         "features/moderation/read",
         "a report has its own copy and its own mask",
     ),
+    (
+        "features/media/scan",
+        "it passes only the addresses of files to the shard",
+    ),
     ("features/search/scan", "it returns only positions"),
     (
         "runtime/leader/effects",

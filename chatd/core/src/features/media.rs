@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub mod read;
 pub(crate) mod request;
 mod rows;
+pub(crate) mod scan;
 
 #[cfg(test)]
 mod tests;

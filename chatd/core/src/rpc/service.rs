@@ -23,7 +23,7 @@ use crate::schema::command::backup::{
     BackupJob, BackupProgress, BackupUpdate, Backups, EndBackupJob,
 };
 use crate::schema::command::directory::Backfill;
-use crate::schema::command::file_references::SweepFiles;
+use crate::schema::command::file_references::{ScannedPage, SweepFiles};
 use crate::schema::command::import::ImportMark;
 use crate::schema::command::media::{MediaChange, MediaStep};
 use crate::schema::command::moderation::Resolve;
@@ -127,7 +127,9 @@ impl Call {
                 Feature::Backend
             }
             Self::Policy(it) if it.limits.is_some() || it.webhooks.is_some() => Feature::Backend,
-            Self::SweepFiles(_) | Self::Peek(Query::NeedsSweep { .. }) => Feature::FileReferences,
+            Self::SweepFiles(_) | Self::Peek(Query::NeedsSweep { .. } | Query::FileScan { .. }) => {
+                Feature::FileReferences
+            }
             Self::Signal { .. }
             | Self::WatchIdle
             | Self::Media(MediaChange {
@@ -249,6 +251,11 @@ pub enum Query {
         /// The same as [`SweepFiles::expired_ms`].
         expired_ms: u64,
     },
+    /// The next page of the scan for files. The reply is [`Reply::Scanned`], or [`Reply::Done`] if the scan has ended.
+    FileScan {
+        /// The most rows to read.
+        rows: u32,
+    },
     /// A user's devices, and the delivery of a message.
     Support(support::SupportQuery),
     /// Some endpoints, at shard 0.
@@ -296,6 +303,8 @@ pub enum Reply {
     Media(MediaRows),
     /// The result of one step of the sweep of files.
     Swept(Swept),
+    /// A page of the scan for files.
+    Scanned(Box<ScannedPage>),
     /// The answer to a step or a read of an erasure.
     Erasure(Box<Found>),
     /// API keys, by id.

@@ -11,6 +11,10 @@ use crate::rpc::service::{Call, Query, Reply};
 use crate::schema::command::file_references::SweepFiles;
 use crate::schema::settings::RETENTION_PAUSED;
 
+/// The rows of one page of the scan, and the most pages of a shard in one sweep.
+const SCANNED_ROWS: u32 = 2_048;
+const SCANNED_PAGES: usize = 256;
+
 /// A cluster that answers any call to a shard.
 pub trait Service: Cluster {
     /// Makes one call.
@@ -22,7 +26,8 @@ pub trait Service: Cluster {
 }
 
 /// Removes the references of expired, erased and deleted messages in some shards. If it `withdraws`, it then begins the
-/// removal of the files without references. One may be on its way, so all outboxes are drained first.
+/// removal of the files without references. One may be on its way, so all scans must have ended, and all outboxes are
+/// drained first.
 pub async fn sweep(
     cluster: &impl Service,
     shards: &[ShardId],
@@ -38,12 +43,39 @@ pub async fn sweep(
             positions.push((shard, sweep_shard(cluster, shard, expired_ms, 0).await?));
         }
     }
+    for &shard in shards {
+        scan(cluster, shard).await?;
+    }
     if positions.is_empty() || !withdraws {
         return Ok(());
     }
+    for shard in cluster.shards() {
+        let peek = Call::Peek(Query::FileScan { rows: 1 });
+        if cluster.call_shard(shard, peek).await? != Reply::Done {
+            return Ok(());
+        }
+    }
+    // A use that the scan has found goes to its home, and from there to the shard of the file.
+    drain(cluster).await?;
     drain(cluster).await?;
     for (shard, position) in positions {
         sweep_shard(cluster, shard, expired_ms, position).await?;
+    }
+    Ok(())
+}
+
+/// Goes on with a shard's scan for the uses of files from before feature level 7.
+async fn scan(cluster: &impl Service, shard: ShardId) -> Result<(), Refusal> {
+    for _ in 0..SCANNED_PAGES {
+        let peek = Call::Peek(Query::FileScan { rows: SCANNED_ROWS });
+        let Reply::Scanned(page) = cluster.call_shard(shard, peek).await? else {
+            break;
+        };
+        let record = SweepFiles {
+            scanned: Some(page),
+            ..SweepFiles::default()
+        };
+        cluster.call_shard(shard, Call::SweepFiles(record)).await?;
     }
     Ok(())
 }
@@ -55,11 +87,12 @@ async fn sweep_shard(
     expired_ms: u64,
     drained_at: u64,
 ) -> Result<u64, Refusal> {
-    let sweep = SweepFiles {
-        expired_ms,
-        drained_at,
-    };
     loop {
+        let sweep = SweepFiles {
+            expired_ms,
+            drained_at,
+            scanned: None,
+        };
         match cluster.call_shard(shard, Call::SweepFiles(sweep)).await? {
             Reply::Swept(swept) if swept.has_changed => {}
             Reply::Swept(swept) => return Ok(swept.position),

@@ -11,12 +11,13 @@ use super::changes::Changes;
 use super::effects::Notice;
 use super::{listing, purge, topology};
 use crate::access::masks;
-use crate::base::level::Feature;
+use crate::base::level::{Feature, Level};
 use crate::base::rules::Rules;
 use crate::replication::store::{Key, ReadRows, ShardStore, Unreadable};
 use crate::replication::topology::placement::Placement;
 use crate::replication::topology::registry::Registry;
 use crate::schema::command::compaction::LowWaterMark;
+use crate::schema::command::file_references::FileScan;
 use crate::schema::command::{self, Command};
 use crate::schema::rows::group::Group;
 use crate::schema::rows::keys::{self, Head, Incarnation, Values as _};
@@ -111,12 +112,23 @@ pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) 
                 changes.notice(Notice::LevelRises(merged.level().0));
             }
             listing::start_backfill(shard, merged.level(), changes);
+            start_file_scan(shard, merged.level(), changes);
             changes.put(keys::settings(), &merged);
             changes.notice(Notice::Settings(merged));
         }
         None => changes.notice(Notice::Duplicate { id: None }),
     }
     Ok(())
+}
+
+/// Starts the search for the earlier uses of files when a shard begins to count them.
+fn start_file_scan(shard: &View<'_>, new: Level, changes: &mut Changes) {
+    let counts = |level: Level| level.has(Feature::FileReferences);
+    let begins = counts(new) && shard.settings().is_some_and(|it| !counts(it.level()));
+    if begins && shard.context.shard.0 != 0 {
+        let (since_ms, next) = (shard.context.ts_ms, Vec::new());
+        changes.put(FileScan::key(), &FileScan { since_ms, next });
+    }
 }
 
 /// The reason why a node without a cluster configuration keeps a replicated shard down.

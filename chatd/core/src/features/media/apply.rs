@@ -24,6 +24,7 @@ use crate::schema::view::{Stepped, View, refuse, user};
 use crate::shard::changes::Changes;
 use crate::shard::purge;
 
+pub(crate) mod found;
 pub(crate) mod lifetime;
 pub(crate) mod references;
 pub(crate) mod referrers;
@@ -98,7 +99,7 @@ fn update(
     let (mut new, mut unused) = (old.clone(), MediaUsage::default());
     change(&mut new);
     if shard.context.rules.counts_file_references() {
-        new.changed_at = shard.context.position;
+        (new.changed_at, new.changed_ms) = (shard.context.position, shard.context.ts_ms);
     }
     subtract(old, &mut unused, changes);
     add(&new, &mut unused, changes);

@@ -6,7 +6,8 @@ use prost::Message;
 use crate::schema::rows::queue::decode_rows;
 
 use super::rows::{
-    Removal, USED, copies_through, displaced_key, file_key, first_release, unused_until, usage_key,
+    Removal, USED, copies_through, displaced_key, file_key, first_release, found_until,
+    unused_until, usage_key,
 };
 use crate::access::relations;
 use crate::base::plant::is_planted;
@@ -89,6 +90,7 @@ pub(crate) fn query(
 pub(crate) fn needs_sweep(store: &impl ReadRows, expired_ms: u64) -> Result<bool, Unreadable> {
     for range in [
         copies_through(progress(store)?.expired_through, 1),
+        found_until(expired_ms, 1),
         first_release(),
         unused_until(expired_ms.max(ENDED_MS), 1),
     ] {

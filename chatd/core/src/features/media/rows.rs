@@ -1,11 +1,14 @@
 //! The keys and values of the rows of files, and of what names them.
 
 use bytes::Bytes;
-use chat_proto::{ids::UserId, media::Address};
+use chat_proto::{
+    ids::{InboxKey, UserId},
+    media::Address,
+};
 use prost::Message;
 
 use crate::replication::store::{Key, Range};
-use crate::schema::command::file_references::Referrer;
+use crate::schema::command::file_references::{FoundUse, Referrer};
 use crate::schema::command::media::{ENDED_MS, MediaFile, MediaState};
 use crate::schema::rows::family::{
     FILE, FILE_COPY, FILE_REFERENCE, FILE_REFERRER, FILE_RELEASE, MEDIA_REMOVAL, MEDIA_USAGE,
@@ -128,6 +131,24 @@ pub(crate) struct Release {
     pub(crate) next: Vec<u8>,
 }
 
+/// The ids of the referrers that are no messages. Those of account data are hashes below them.
+pub(crate) const PICTURE: i64 = -1;
+pub(crate) const CUSTOM: i64 = -2;
+
+pub(crate) const fn value_referrer(home: InboxKey, id: i64) -> Referrer {
+    Referrer {
+        home: home.0,
+        id,
+        sender: 0,
+    }
+}
+
+/// The referrer of the account data with this key.
+pub(crate) fn datum_referrer(key: &Key) -> Referrer {
+    let hash = keys::word(blake3::hash(key.sub()).as_bytes(), 0);
+    value_referrer(InboxKey(key.inbox), i64::MIN + (hash >> 2).cast_signed())
+}
+
 /// The key that lists a referrer under an inbox key. Only the row under its home has a value.
 pub(crate) fn listing_key(owner: u64, referrer: &Referrer) -> Key {
     let Referrer { home, id, sender } = *referrer;
@@ -169,6 +190,20 @@ pub(crate) fn copy_key(position: u64, body_offset: u32) -> Key {
 /// The first copies that were stored up to a log index.
 pub(crate) fn copies_through(position: u64, limit: usize) -> Range {
     keys::headers(copy_key(0, 0), copy_key(position, u32::MAX), limit)
+}
+
+/// The key under which a shard records its copies of a message that the scan has found.
+pub(crate) fn found_key(found: &FoundUse) -> Key {
+    let Referrer { home, sender, .. } = found.referrer;
+    let version = found.version.cast_unsigned();
+    keys::of_shard(FILE_COPY, &[USED + found.stored_ms, version, home, sender])
+}
+
+/// The first such copies that were stored up to a time.
+pub(crate) fn found_until(ms: u64, limit: usize) -> Range {
+    let last = [USED + ms.min(USED - 1), u64::MAX, u64::MAX, u64::MAX];
+    let [from, to] = [[USED, 0, 0, 0], last].map(|it| keys::of_shard(FILE_COPY, &it));
+    keys::headers(from, to, limit)
 }
 
 pub(crate) fn reference_key(address: Address, referrer: &Referrer) -> Key {

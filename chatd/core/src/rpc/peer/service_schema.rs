@@ -69,6 +69,7 @@ codec_enum!(Query {
     3 = Queues,
     180 = Media(query),
     181 = NeedsSweep { expired_ms },
+    182 = FileScan { rows },
     4 = Due { queue, limit },
     5 = DeadLetters { queue, after, limit },
 });
@@ -85,6 +86,7 @@ codec_protobuf!(
     MediaChange,
     MediaRows,
     command::file_references::SweepFiles,
+    command::file_references::ScannedPage,
     Swept,
 );
 
@@ -116,6 +118,7 @@ codec_enum!(Reply {
     214 = Backups(jobs),
     180 = Media(rows),
     181 = Swept(swept),
+    182 = Scanned(page),
     208 = Models(models),
     209 = Samples { samples, waiting, dropped },
     4 = Endpoints { revision, endpoints },

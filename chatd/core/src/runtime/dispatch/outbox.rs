@@ -75,6 +75,7 @@ fn apply_effect(
         Some(Effect::FileUse(it)) => media::apply::lifetime::bind(shard, it, changes),
         Some(Effect::FileReferences(it)) => media::apply::references::count(shard, it, changes),
         Some(Effect::CopyGone(it)) => media::apply::referrers::lose_copy(shard, it, changes),
+        Some(Effect::FoundUse(it)) => media::apply::found::count(shard, it, changes),
         Some(Effect::ThreadMark(it)) => {
             crate::features::threads::apply::copy_mark(shard, it, changes)
         }

@@ -342,6 +342,8 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::NeedsSweep { expired_ms } => {
             media::read::needs_sweep(store, expired_ms).map(|it| Reply::Count(it.into()))
         }
+        Query::FileScan { rows } => Ok(media::scan::page(store, rows as usize)?
+            .map_or(Reply::Done, |it| Reply::Scanned(it.into()))),
         Query::Support(query) => {
             crate::features::support::read::query(store, query, now_ms).map(Reply::Support)
         }

@@ -69,10 +69,13 @@ pub struct MediaFile {
     /// The log index at which the references or `used_ms` last changed, from feature level 7 on.
     #[prost(uint64, tag = "19")]
     pub changed_at: u64,
+    /// The time of that change, in ms since 1970.
+    #[prost(uint64, tag = "20")]
+    pub changed_ms: u64,
 }
 
 impl MediaFile {
-    /// Whether the file's last use has ended. A reference that arrives before the sweep brings the file back.
+    /// Whether the file's last use has ended. Until the sweep, its user or a reference that was on its way can bring it back.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         self.state() == MediaState::Stored && self.used_ms == ENDED_MS && self.references == 0

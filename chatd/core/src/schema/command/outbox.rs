@@ -3,7 +3,7 @@
 use prost::Message;
 
 use super::blocks::Block;
-use super::file_references::{CopyGone, FileReferences};
+use super::file_references::{CopyGone, FileReferences, FoundUse};
 use super::groups::{GroupChanged, GroupMessage};
 use super::media::FileReport;
 use super::messages::SentCopy;
@@ -68,6 +68,7 @@ impl Deliver {
             | Effect::FileUse(_)
             | Effect::FileReferences(_)
             | Effect::CopyGone(_)
+            | Effect::FoundUse(_)
             | Effect::ThreadMark(_)
             | Effect::GroupDeleted(_)
             | Effect::Block(_) => None,
@@ -81,7 +82,7 @@ pub struct OutboxEffect {
     /// The kind of the entry.
     #[prost(
         oneof = "Effect",
-        tags = "1, 2, 3, 20, 21, 30, 44, 50, 60, 61, 62, 70, 71, 72, 90, 91, 92, 93"
+        tags = "1, 2, 3, 20, 21, 30, 44, 50, 60, 61, 62, 70, 71, 72, 90, 91, 92, 93, 99"
     )]
     pub effect: Option<Effect>,
     /// The entry's body names files, and the source counts its copies. Shards reach feature level 7 one by one, so the
@@ -135,7 +136,7 @@ pub enum Effect {
     /// A report names a file of the destination, or is resolved.
     #[prost(message, tag = "72")]
     FileReport(FileReport),
-    /// A message or a picture has a file of a user of the destination. Only feature level 6 writes it.
+    /// A message or a picture has a file of a user of the destination. From feature level 7 on, only the scan writes it.
     #[prost(message, tag = "90")]
     FileUse(super::media::FileUse),
     /// A user of the destination has read a thread of a group.
@@ -147,6 +148,9 @@ pub enum Effect {
     /// Copies of a message with files are gone, and the destination has committed that message.
     #[prost(message, tag = "93")]
     CopyGone(CopyGone),
+    /// A message or a value from before feature level 7 names files, and the destination is its home.
+    #[prost(message, tag = "99")]
+    FoundUse(FoundUse),
 }
 
 impl Effect {
@@ -166,6 +170,7 @@ impl Effect {
             | Self::FileUse(_)
             | Self::FileReferences(_)
             | Self::CopyGone(_)
+            | Self::FoundUse(_)
             | Self::ThreadMark(_)
             | Self::GroupDeleted(_)
             | Self::TokenClaim(_)

@@ -68,7 +68,7 @@ families! {
     /// `group u64`. joined_seq, joined_id, sees_earlier and the inbox_seq of the join to a channel.
     14 MEMBERSHIP: User, Some(Channels), Never, [WithInbox], As("group"), WithOwner;
     /// `id u64`. The secret, size, type, name, multipart id, created_ms, state, due_ms, reports,
-    /// is_withdrawn, may_expire, used_ms, group, references, is_counted and changed_at of an uploaded file. If a later upload takes the id of a withdrawn
+    /// is_withdrawn, may_expire, used_ms, group, references, is_counted, changed_at and changed_ms of an uploaded file. If a later upload takes the id of a withdrawn
     /// file, the secret follows that file's id in the key.
     15 FILE: User, Some(Media), Never, [WithInbox], As("file"), WithOwner;
     /// No sub-key. The bytes, files, unfinished uploads and withdrawn bytes. A user without files has no row.
@@ -239,10 +239,13 @@ families! {
     /// `inbox key u64 · id u64 · home's inbox key u64 · sender's inbox key u64` of a message or a value that names files. Under
     /// the home's key: addresses, author, position, version, readers and weight. A row without a value lists a message under its author.
     160 FILE_REFERRER: Shard, Some(FileReferences), Never, [Keeps("the ids and addresses, for as long as the message")], Internal, ByKey(16);
-    /// `position u64 · body offset u64` of a command that has stored a body with files. The referrer, the version and the reader.
+    /// `position u64 · body offset u64` of a command that has stored a body with files, or `2^62 + ms u64 · version u64 · home u64 · sender u64`
+    /// of a message that the scan has found. The referrer, the version and the reader.
     161 FILE_COPY: Shard, Some(FileReferences), Never, [Keeps("the ids, until the run expires")], Internal, Copied;
     /// `inbox key u64` of an erased user or a deleted group whose referrers are being ended. position and next.
     162 FILE_RELEASE: Shard, Some(FileReferences), Never, [Keeps("the inbox key, until the next sweep")], Internal, Copied;
+    /// No sub-key. since_ms and next, while the shard searches its rows from before level 7 for files.
+    169 FILE_SCAN: Shard, Some(FileReferences), Never, [Keeps("an inbox key, until the next page")], Internal, Copied;
 }
 
 /// The declaration of a family, or `None` if no family has this number.

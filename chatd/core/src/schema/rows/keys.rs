@@ -270,9 +270,9 @@ pub(crate) fn no_value(key: &Key, error: &prost::DecodeError) -> Unreadable {
     Unreadable(format!("row {key:?} holds no value of its family: {error}"))
 }
 
-/// A key whose sub-key is up to three numbers.
+/// A key whose sub-key is up to four numbers.
 pub(crate) fn of_shard(family: u8, words: &[u64]) -> Key {
-    let mut sub = [0; 24];
+    let mut sub = [0; 32];
     for (to, word) in sub.as_chunks_mut().0.iter_mut().zip(words) {
         *to = word.to_be_bytes();
     }

@@ -105,6 +105,11 @@ impl Overlay {
         edits.chain([if has_unknown_edit { ALL_IDS } else { id..=id }])
     }
 
+    /// Whether the message or edit with this id is neither deleted for everyone nor known to be replaced.
+    pub(crate) const fn shows_version(&self, id: i64) -> bool {
+        !self.deleted && (self.edit_id == 0 || self.edit_id == id)
+    }
+
     /// Whether the edit with this number is the message's current text.
     pub(crate) const fn shows_edit(&self, seq: u64) -> bool {
         self.edit_seq == seq && !self.is_withdrawn()

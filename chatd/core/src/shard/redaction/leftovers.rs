@@ -41,6 +41,7 @@ pub fn may_stay(key: &Key, header: Option<&[u8]>, rows: &dyn RowSource) -> bool 
         | family::FILE_REFERRER
         | family::FILE_COPY
         | family::FILE_RELEASE
+        | family::FILE_SCAN
         | family::LAST_SEEN
         | family::MEMBER_MARK
         | family::GROUP_HEAD

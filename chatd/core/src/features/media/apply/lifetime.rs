@@ -1,5 +1,6 @@
 //! Keeps a file for the messages that have no references: those of feature level 6, and an encrypted one whose client has
-//! declared only its conversation, in the upload. The file's row has the time of the last such message, and its group.
+//! declared only its conversation, in the upload. The file's row has the time of the last such message, and its group,
+//! until the scan finds a message of the file's user that names it.
 //!
 //! A file's life is bound once its own user sends or declares it. Nobody else can bind it, because anybody may know its URL.
 

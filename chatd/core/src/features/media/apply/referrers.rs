@@ -20,12 +20,14 @@ use chat_proto::{
 use crate::features::media::rows::{
     Referred, decode_addresses, encode_addresses, listing_key, referrer_key,
 };
+use crate::replication::store::Key;
 use crate::schema::command::file_references::{
-    CopyGone, FileReferences, ReferenceChange, Referrer,
+    CopyGone, FOUND, FileReferences, FoundUse, ReferenceChange, Referrer,
 };
 use crate::schema::command::outbox::Effect;
 use crate::schema::rows::family;
-use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::group::Group;
+use crate::schema::rows::keys::{Profile, Values as _};
 use crate::schema::view::{Stepped, View, refuse};
 use crate::shard::changes::Changes;
 use crate::shard::outbox::Outboxes;
@@ -74,9 +76,10 @@ pub(super) fn set(
     let before: BTreeSet<_> = decode_addresses(&row.addresses).collect();
     (row.addresses, row.position) = (encode_addresses(&named), shard.context.position);
     changes.put(referrer_key(&referrer), &row);
+    let template = added_by(shard, referrer, shard.context.ts_ms, changes)?;
     let added = entries(
         shard,
-        referrer,
+        &template,
         named.difference(&before),
         |user| match written {
             Written::Message { author, .. } | Written::Picture(author) if author == user => {
@@ -90,6 +93,28 @@ pub(super) fn set(
         Outboxes::push_all(shard, added, changes)?;
     }
     remove(shard, referrer, before.difference(&named), changes)
+}
+
+/// Creates the row of a referrer that the scan has found. This is part of a delivery, which a full outbox cannot refuse.
+pub(super) fn add_found(shard: &View<'_>, found: &FoundUse, changes: &mut Changes) -> Stepped<()> {
+    let (author, version) = (UserId(found.author), FOUND);
+    let written = match found.author {
+        0 => Written::Data,
+        _ => Written::Message { author, version },
+    };
+    let mut row = first_row(shard, found.referrer, written, changes);
+    (row.addresses, row.position) = (found.addresses.clone(), shard.context.position);
+    changes.put(referrer_key(&found.referrer), &row);
+    let addresses: Vec<_> = decode_addresses(&found.addresses).collect();
+    let template = added_by(shard, found.referrer, 0, changes)?;
+    let added = entries(shard, &template, &addresses, |user| {
+        if user == author {
+            ReferenceChange::FoundFromUploader
+        } else {
+            ReferenceChange::AddedInData
+        }
+    });
+    Outboxes::push_all_without_limit(shard, added, changes)
 }
 
 /// The row of a referrer that has named no file so far. A message is also listed under its author, for an erasure.
@@ -141,7 +166,7 @@ pub(crate) fn lose_copy(shard: &View<'_>, gone: &CopyGone, changes: &mut Changes
     };
     row.readers.retain(|it| *it != gone.reader);
     row.weight = row.weight.saturating_sub(weight_of_one_shard(shard));
-    if row.readers.is_empty() && row.weight == 0 {
+    if gone.version == FOUND || row.readers.is_empty() && row.weight == 0 {
         return end(shard, gone.message, &row, changes);
     }
     changes.put(key, &row);
@@ -155,14 +180,37 @@ fn remove<'a>(
     addresses: impl IntoIterator<Item = &'a Address>,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let removed = entries(shard, referrer, addresses, |_| ReferenceChange::Removed);
+    let template = FileReferences {
+        referrer,
+        ..FileReferences::default()
+    };
+    let removed = entries(shard, &template, addresses, |_| ReferenceChange::Removed);
     Outboxes::push_all_without_limit(shard, removed, changes)
+}
+
+/// The fields that all new references of a referrer share. The command may have created the home's inbox or group.
+fn added_by(
+    shard: &View<'_>,
+    referrer: Referrer,
+    since_ms: u64,
+    changes: &Changes,
+) -> Stepped<FileReferences> {
+    let [user, group] = [family::PROFILE, family::GROUP].map(|it| Key::first(referrer.home, it));
+    let user = changes.written::<Profile>(&user)?.or(shard.load(&user)?);
+    let group = changes.written::<Group>(&group)?.or(shard.load(&group)?);
+    let app = user.map(|it| it.app).or(group.map(|it| it.app));
+    Ok(FileReferences {
+        referrer,
+        app: app.unwrap_or_default(),
+        since_ms,
+        ..FileReferences::default()
+    })
 }
 
 /// One outbox entry for each user who has some of these files.
 fn entries<'a>(
     shard: &View<'_>,
-    referrer: Referrer,
+    template: &FileReferences,
     addresses: impl IntoIterator<Item = &'a Address>,
     change: impl Fn(UserId) -> ReferenceChange,
 ) -> Vec<(ShardId, Effect)> {
@@ -175,9 +223,9 @@ fn entries<'a>(
     }
     let entry = |(user, addresses): (UserId, _)| {
         let references = FileReferences {
-            referrer,
             addresses: encode_addresses(addresses),
             change: change(user).into(),
+            ..template.clone()
         };
         (
             shard.shard_of(user.key()),

@@ -3,11 +3,11 @@
 
 use chat_proto::ids::{InboxKey, UserId};
 
-use super::{advance, referrers, replace};
+use super::{advance, found, referrers, replace};
 use crate::access::masks;
 use crate::features::media::rows::{
-    Referred, Release, Removal, copies_through, first_release, listed_referrer, listings,
-    referrer_key, unused_until, usage_key,
+    Referred, Release, Removal, copies_through, first_release, found_until, listed_referrer,
+    listings, referrer_key, unused_until, usage_key,
 };
 use crate::replication::store::Key;
 use crate::rpc::service::Reply;
@@ -26,12 +26,16 @@ const PAGE: usize = 64;
 
 /// Does one page of the shard's work, and answers whether there was any.
 pub(crate) fn sweep(shard: &View<'_>, sweep: &SweepFiles, changes: &mut Changes) -> Stepped<()> {
-    report_expired_copies(shard, changes)?;
-    if changes.writes.is_empty() {
-        release_referrers(shard, changes)?;
-    }
-    if changes.writes.is_empty() {
-        withdraw_unused(shard, sweep, changes)?;
+    if let Some(page) = &sweep.scanned {
+        found::report(shard, page, changes)?;
+    } else {
+        report_expired_copies(shard, sweep.expired_ms, changes)?;
+        if changes.writes.is_empty() {
+            release_referrers(shard, changes)?;
+        }
+        if changes.writes.is_empty() {
+            withdraw_unused(shard, sweep, changes)?;
+        }
     }
     changes.reply(Reply::Swept(Swept {
         position: shard.context.position,
@@ -40,9 +44,13 @@ pub(crate) fn sweep(shard: &View<'_>, sweep: &SweepFiles, changes: &mut Changes)
     Ok(())
 }
 
-fn report_expired_copies(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+fn report_expired_copies(shard: &View<'_>, expired_ms: u64, changes: &mut Changes) -> Stepped<()> {
     let mut entries = Vec::new();
-    for (key, row) in shard.range(&copies_through(progress(shard)?.expired_through, PAGE))? {
+    let mut expired = shard.range(&copies_through(progress(shard)?.expired_through, PAGE))?;
+    if expired.is_empty() {
+        expired = shard.range(&found_until(expired_ms, PAGE))?;
+    }
+    for (key, row) in expired {
         let copy: CopyGone = keys::decode(&key, &row)?;
         changes.delete(key);
         // After a doubling both halves have the row, and one has the reader's inbox.

@@ -7,7 +7,8 @@ use chat_proto::{
 
 use super::referrers::{self, Written};
 use crate::features::media::rows::{
-    Referred, Release, copy_key, listings, referrer_key, release_key,
+    CUSTOM, PICTURE, Referred, Release, copy_key, datum_referrer, listings, referrer_key,
+    release_key, value_referrer,
 };
 use crate::schema::command::Command;
 use crate::schema::command::accounts::{Account, AccountChange};
@@ -28,10 +29,6 @@ use crate::shard::changes::Changes;
 use crate::shard::conversation::received::search_log;
 use crate::shard::fact::{Change, Fact, References};
 use crate::shard::outbox::Outboxes;
-
-/// The ids of the referrers that are no messages. Those of account data are hashes below them.
-const PICTURE: i64 = -1;
-const CUSTOM: i64 = -2;
 
 /// Follows a command that was just applied. `references` are those of its body.
 pub(crate) fn follow(
@@ -235,14 +232,6 @@ fn record_copy(
     }
 }
 
-fn value(home: InboxKey, id: i64) -> Referrer {
-    Referrer {
-        home: home.0,
-        id,
-        sender: 0,
-    }
-}
-
 /// Follows the picture and the `custom` field of a user or a group, where the command sets them.
 fn set_fields(
     shard: &View<'_>,
@@ -257,7 +246,13 @@ fn set_fields(
     ];
     for (id, written, text) in fields {
         if let Some(text) = text {
-            referrers::set(shard, value(home, id), written, text.as_bytes(), changes)?;
+            referrers::set(
+                shard,
+                value_referrer(home, id),
+                written,
+                text.as_bytes(),
+                changes,
+            )?;
         }
     }
     Ok(())
@@ -272,9 +267,13 @@ fn follow_account(shard: &View<'_>, account: &Account, changes: &mut Changes) ->
         }
         Some(AccountChange::Datum(set)) => {
             let key = datum_key(user, ConversationId(set.conversation), &set.key);
-            let hash = keys::word(blake3::hash(key.sub()).as_bytes(), 0);
-            let datum = value(user.key(), i64::MIN + (hash >> 2).cast_signed());
-            referrers::set(shard, datum, Written::Data, &set.value, changes)
+            referrers::set(
+                shard,
+                datum_referrer(&key),
+                Written::Data,
+                &set.value,
+                changes,
+            )
         }
         _ => Ok(()),
     }

@@ -1,5 +1,7 @@
 //! Tests that a file lives exactly as long as something names it.
 
+mod earlier;
+
 use chat_proto::{limits::NAMED_FILES, media::PATH};
 use proptest::prelude::*;
 
@@ -89,6 +91,17 @@ impl Shards {
         self.files().iter().any(|it| it == url)
     }
 
+    fn flush_and_expire(&self, shard: ShardId) {
+        let through = self.world().stores[&shard].applied();
+        self.world().apply(shard, Flush {}, &Bytes::new());
+        let expire = Expire {
+            number: 1,
+            through,
+            ids_before_ms: 0,
+        };
+        self.world().apply(shard, expire, &Bytes::new());
+    }
+
     fn delete_group(&self, group: GroupId, members: &[&Person]) {
         let id = self.world().id();
         let mut op = (self.world()).op_command(&person("@server"), group, id, Kind::Removed);
@@ -139,6 +152,19 @@ impl Shards {
         self.world().settle();
         id
     }
+}
+
+/// The body of a message that has a file.
+fn with_file(url: &str) -> Bytes {
+    let media = frame::MediaReference {
+        url: url.into(),
+        ..Default::default()
+    };
+    let message = frame::Message {
+        content: Some(frame::content::Kind::Media(media).into()),
+        ..Default::default()
+    };
+    body::seal_short(body::SCHEME_MESSAGE, &message.encode_to_vec())
 }
 
 fn apart() -> (Shards, [Person; 4]) {
@@ -400,20 +426,10 @@ fn a_file_follows_messages_between_shards_of_different_levels() {
         let url = shards.upload(&ann);
         shards.world().rules = at_home;
         shards.world().send(&ann, &bob, "opens the conversation");
-        let media = frame::MediaReference {
-            url: url.clone(),
-            ..Default::default()
-        };
-        let content = Some(frame::content::Kind::Media(media).into());
-        let message = frame::Message {
-            content,
-            ..Default::default()
-        };
-        let body = body::seal_short(body::SCHEME_MESSAGE, &message.encode_to_vec());
         let id = shards.world().id();
         let home = shards.home(bob.user().key());
         let send = shards.world().send_command(&ann, bob.user().0, id);
-        sent(shards.world().apply(home, send, &body));
+        sent(shards.world().apply(home, send, &with_file(&url)));
         shards.world().rules = at_copy;
         shards.world().settle();
         shards.world().rules = Rules::Seven;
@@ -446,14 +462,7 @@ fn a_declared_upload_stays_until_every_shard_has_expired_its_time() {
     for shard in shards.shards() {
         run(file_sweep::sweep(&shards, &shards.shards(), true));
         assert!(shards.has(&url), "shard {shard} has not expired");
-        let through = shards.world().stores[&shard].applied();
-        shards.world().apply(shard, Flush {}, &Bytes::new());
-        let expire = Expire {
-            number: 1,
-            through,
-            ids_before_ms: 0,
-        };
-        shards.world().apply(shard, expire, &Bytes::new());
+        shards.flush_and_expire(shard);
     }
     run(file_sweep::sweep(&shards, &shards.shards(), true));
     assert!(!shards.has(&url));
@@ -495,7 +504,7 @@ fn a_new_account_keeps_the_files_that_it_names_before_the_sweep() {
 }
 
 #[test]
-fn a_message_brings_an_unused_file_back_while_retention_is_paused() {
+fn only_its_uploader_brings_an_unused_file_back_while_retention_is_paused() {
     let (plain, [ann, bob, ..]) = apart();
     let shards = Shards(RefCell::new(World::with(Settings {
         retention_age_ms: RETENTION_PAUSED,
@@ -507,8 +516,34 @@ fn a_message_brings_an_unused_file_back_while_retention_is_paused() {
         .act(&ann, bob.user().0, id, Verb::Delete, "")
         .unwrap();
     run(file_sweep::sweep(&shards, &shards.shards(), true));
-    shards.say(&ann, &bob, &url);
+    shards.world().ts_ms += 120_000;
+    shards.say(&bob, &ann, &url);
+    let id = shards.say(&ann, &bob, &url);
     assert!(shards.has(&url));
+    // Only the uploader's message has brought it back.
+    shards
+        .act(&ann, bob.user().0, id, Verb::Delete, "")
+        .unwrap();
+    assert!(needs_sweep(shards.world().store_of(ann.user()), 0).unwrap());
+}
+
+#[test]
+fn another_app_neither_keeps_a_file_nor_makes_it_a_sticker() {
+    let (shards, [ann, bob, ..]) = apart();
+    let [sam, sue] = ["sam", "sue"].map(|name| Person {
+        app: "shop",
+        ..person(name)
+    });
+    shards.sign_in(&ann);
+    let url = shards.upload(&ann);
+    let group = shards.world().create(&sam, &[&sue]);
+    shards.say(&sam, &sue, &url);
+    shards.post(&sam, group, &url);
+    let id = shards.say(&ann, &bob, &url);
+    shards
+        .act(&ann, bob.user().0, id, Verb::Delete, "")
+        .unwrap();
+    assert_eq!(shards.files(), [""; 0]);
 }
 
 #[test]
