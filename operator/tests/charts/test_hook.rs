@@ -32,12 +32,22 @@ fn the_test_waits_then_sends_then_receives_and_can_run_again() {
     };
     assert!(wait.ends_with("--server=blue:7443 --timeout=180 --until-now"));
     assert!(send.starts_with("send ") && send.contains("wss://blue:7443"));
-    assert!(receive.ends_with("--count=1 --within=30"));
+    assert!(send.ends_with(" Hello from helm test"));
+    assert!(receive.ends_with("--count=1 --within=30 --text=Hello from helm test"));
     assert_eq!(secrets(&pod), ["blue-signing-key", "blue-tls"]);
     let policy = &pod["metadata"]["annotations"]["helm.sh/hook-delete-policy"];
     assert_eq!(policy, "before-hook-creation");
     // Older versions of Helm can print the log only of a pod with one regular container.
     assert_eq!(items(&pod["spec"]["containers"]).len(), 1);
+}
+
+#[test]
+fn an_image_whose_chatctl_cannot_wait_for_a_text_can_still_be_tested() {
+    let Some(helm) = Helm::find() else { return };
+    for (version, waits) in [("0.1.6", false), ("0.1.6-1", false), ("0.1.10", true)] {
+        let steps = steps(&pod(&helm, &format!("version: {version}")));
+        assert_eq!(steps[4].contains("--text="), waits, "{version}");
+    }
 }
 
 #[test]

@@ -38,8 +38,11 @@ issue two tokens, wait for the cluster and note the end of the receiver's inbox,
 {{- end }}
 {{- /* The sender uses WebSocket. The receiver uses QUIC if the Service carries it, and WebSocket otherwise. */}}
 {{- $steps = append $steps (list "wait" "listen" $receiver (printf "--server=%s" $server) $wait "--until-now") }}
-{{- $steps = append $steps (list "send" "send" $sender (printf "--server=wss://%s" $server) $wait "--" $test.receiver "Hello from helm test") }}
-{{- $steps = append $steps (list "receive" "listen" $receiver (printf "--server=%s" $server) "--count=1" "--within=30") }}
+{{- $text := "Hello from helm test" }}
+{{- /* Before 0.1.7, chatctl cannot wait for a text. */}}
+{{- $only := ternary list (list (printf "--text=%s" $text)) (regexMatch `:v?0\.1\.[0-6]($|[^0-9])` ($test.image | default $image)) }}
+{{- $steps = append $steps (list "send" "send" $sender (printf "--server=wss://%s" $server) $wait "--" $test.receiver $text) }}
+{{- $steps = append $steps (concat (list "receive" "listen" $receiver (printf "--server=%s" $server) "--count=1" "--within=30") $only) }}
 {{- end }}
 
 {{- $env := list (dict "name" "CHATCTL_STATE" "value" "/scratch/state") }}
