@@ -1,2 +1,2 @@
 /*! Generated from web/page. */
-import{n}from"./rolldown-runtime.js";import{D as t,O as e,k as r,ln as i,sn as a}from"./chat.js";var o=n({download:()=>c});async function s(n,t,o={}){return t instanceof Blob||i(a.INVALID_ARGUMENT,`the file must be a Blob or a File`),r(n,o.signal,r=>e(n,t,o,r))}async function c(n,e,{signal:i}={}){return r(n,i,r=>t(n,e,r))}export{o as n,s as r,c as t};
+import{n}from"./rolldown-runtime.js";import{D as t,O as e,cn as r,dn as i,k as a}from"./chat.js";var o=n({download:()=>c});async function s(n,t,o={}){return t instanceof Blob||i(r.INVALID_ARGUMENT,`the file must be a Blob or a File`),a(n,o.signal,r=>e(n,t,o,r))}async function c(n,e,{signal:r}={}){return a(n,r,r=>t(n,e,r))}export{o as n,s as r,c as t};

@@ -2,7 +2,7 @@
 
 import type { ReactNode } from "react";
 import { createRoot } from "react-dom/client";
-import { isRevoked } from "../sdk/errors.js";
+import { isDeviceRevoked, isRevoked } from "../sdk/errors.js";
 import { browserStorage, ChatClient, ErrorCode } from "../sdk/index.js";
 import { readToken } from "../sdk/token.js";
 import { ClientProvider } from "../sdk/ui.js";
@@ -55,7 +55,7 @@ function start(isDev: boolean, problem?: string): void {
     forget(token, { allOfUser: false });
     const isSameUser = readToken(currentToken(isDev) ?? "").owner === owner;
     // A revoked device can never connect again, and must keep nothing. After any other refusal the unsent messages stay.
-    const isFinal = !error || (isRevoked(error) && !(isSameUser && error.message.includes("token")));
+    const isFinal = !error || (isSameUser ? isDeviceRevoked(error) : isRevoked(error));
     if (isFinal) forget(token, { allOfUser: true });
     if (client.me && !isSameUser) signOutOfTab();
     if (isFinal) void currentSubscription().then((subscription) => subscription?.unsubscribe());

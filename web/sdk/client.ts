@@ -511,14 +511,27 @@ export class ChatClient extends Connection {
     ) as object as T.AppPermissions;
   }
 
-  async block(user: T.Target): Promise<void> {
-    await this.request({ case: "block", value: { user: fromTarget(user), blocked: true } }, "done");
-    await this.blocked();
+  block(user: T.Target): Promise<void> {
+    return this.#setBlocked(user, true);
   }
 
-  async unblock(user: T.Target): Promise<void> {
-    await this.request({ case: "block", value: { user: fromTarget(user), blocked: false } }, "done");
-    await this.blocked();
+  unblock(user: T.Target): Promise<void> {
+    return this.#setBlocked(user, false);
+  }
+
+  async #setBlocked(user: T.Target, blocked: boolean): Promise<void> {
+    await this.request({ case: "block", value: { user: fromTarget(user), blocked } }, "done");
+    // The change holds even if the list cannot be read. The next connection then adds a user whose id is unknown.
+    await this.blocked().catch(() => {
+      const id = String(this.idOf(user) ?? "");
+      const others = this.blocks.ids.split(",").filter((it) => it !== id);
+      this.#storeBlocks(blocked ? [...others, id].filter(Boolean) : others);
+    });
+  }
+
+  #storeBlocks(users: readonly (bigint | string)[]): void {
+    const ids = users.join();
+    if (ids !== this.blocks.ids && this.status !== "closed") this.records.set(BLOCKS_KEY, ids || undefined);
   }
 
   async blocked(): Promise<Pick<T.Member, "id" | "name">[]> {
@@ -528,8 +541,7 @@ export class ChatClient extends Connection {
       users.push(...page.users.map(({ user, name }) => ({ id: user, name })));
       ({ next: cursor, more } = page);
     }
-    const ids = users.map(({ id }) => id).join();
-    if (ids !== this.blocks.ids && this.status !== "closed") this.records.set(BLOCKS_KEY, ids || undefined);
+    this.#storeBlocks(users.map(({ id }) => id));
     return users;
   }
 

@@ -5,8 +5,8 @@ import type { Answers, Call } from "./cipher/calls.js";
 import { toEntry, toMember, toOperation } from "./convert.js";
 import { Emitter } from "./emitter.js";
 import type { Command, EngineState, Interests, Revision, Update } from "./engine/messages.js";
-import { ARCHIVE_TIMEOUT_MS, SIGN_OUT_TIMEOUT_MS } from "./engine/sign-out.js";
-import { ChatError, ErrorCode, isRevoked, refuse, storageFailure, type Failure } from "./errors.js";
+import { ARCHIVE_TIMEOUT_MS, waitAtSignOut } from "./engine/sign-out.js";
+import { ChatError, ErrorCode, isDeviceRevoked, refuse, storageFailure, type Failure } from "./errors.js";
 import { decode, encode, expect, type Body, type BodyInit, type Kind, type ValueOf } from "./frames.js";
 import { PresenceState, type AccountDataPage, type Event } from "./gen/chat_pb.js";
 import { hex, randomId, uuidV7 } from "./ids.js";
@@ -15,6 +15,7 @@ import { toPending, toPendingOperation } from "./pending.js";
 import { SharedRecords } from "./shared-records.js";
 import { deleteLocal, localUrls, removeQueued, unstoredOf } from "./storage/local-files.js";
 import {
+  ARCHIVED_KEY,
   DEVICE_KEY,
   DISCARDED_PREFIX,
   DRAFT_PREFIX,
@@ -218,7 +219,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
    * a new device. If the server cannot be reached, that device revokes this one.
    *
    * With a recovery key it first updates the archive. If that fails, it rejects with UNARCHIVED and changes nothing.
-   * `discard` skips the update, which loses the encrypted messages that the archive lacks.
+   * A complete archive needs no connection. `discard` skips the update, which loses the encrypted messages that the archive lacks.
    */
   async signOut({ discard = false } = {}): Promise<void> {
     if (!this.#isOpen) await this.#stored;
@@ -228,7 +229,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (!discard && !this.#isStranger && (await storage.load()).has(RECOVERY_KEY)) await this.#archive();
     if (this.status === "online") {
       for (const message of this.refused) this.dismiss(message);
-      await this.#nextStatus(() => true, this.#deleting);
+      await waitAtSignOut(this.#deleting);
     }
     if (!this.#closed) {
       this.#isSigningOut = true;
@@ -260,12 +261,13 @@ export abstract class Connection extends Emitter<ChatEvents> {
       }
       this.#refuseIfClosed();
       if (this.status !== "online") throw this.error ?? new Error("the server did not answer");
-      const value: Call = { type: "recovery", id: randomId(), job: { step: "backUpLast" } };
+      const value: Call = { type: "recovery", id: randomId(), job: { step: "backUpBeforeSignOut" } };
       const answer = await this.call({ case: "cipher", value }, ARCHIVE_TIMEOUT_MS);
       const { failure } = answer.value as Answers["recovery"];
       if (failure) throw new ChatError(failure);
     } catch (error) {
-      if (isRevoked(this.#state.error)) return;
+      if (isDeviceRevoked(this.#state.error)) return;
+      if (this.status !== "online" && (await this.#settings.storage.load()).has(ARCHIVED_KEY)) return;
       const remedy = "try again, or pass { discard: true } to lose the encrypted messages that it lacks";
       refuse(ErrorCode.UNARCHIVED, `the recovery archive cannot be updated (${(error as Error).message}): ${remedy}`);
     }
@@ -388,14 +390,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
     return [...this.#queued.values()].filter(({ id }) => this.#isOpen || this.#senders.has(id));
   }
 
-  /** Waits for such a status or for `done`, but no longer than signing out may take. */
-  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean, done?: Promise<void>): Promise<void> {
-    return new Promise((resolve) => {
-      const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS);
-      const finish = (): void => (clearTimeout(timer), resolve());
-      this.on("status", (event) => isWanted(event) && finish());
-      void done?.then(finish);
-    });
+  /** Waits for such a status, but no longer than signing out may take. */
+  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean): Promise<void> {
+    return waitAtSignOut(new Promise((resolve) => this.on("status", (event) => isWanted(event) && resolve())));
   }
 
   #submit(item: Queued): void {

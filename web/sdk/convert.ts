@@ -16,6 +16,9 @@ export const MAX_FILES = 10;
 
 type FileInit = MessageInitShape<typeof wire.MediaReferenceSchema>;
 
+/** An event after the cipher, which marks those that it has decrypted. */
+export type RevealedEvent = wire.Event & { readonly isDecrypted?: true };
+
 export function fromTarget(to: Target): MessageInitShape<typeof wire.TargetSchema> {
   if (typeof to === "string") return { to: { case: "name", value: to } };
   if (typeof to !== "bigint") refuse(ErrorCode.INVALID_ARGUMENT, "a target is a name (string) or an id (bigint)");
@@ -105,7 +108,7 @@ export const DELETED = {
 } as const;
 
 /** The message or notice in an event. Operations, hidden messages and unknown kinds have none. */
-export function toEntry(event: wire.Event, me: bigint): Entry | undefined {
+export function toEntry(event: RevealedEvent, me: bigint): Entry | undefined {
   const { conversation, sender, senderName, inboxSeq, groupSeq, what } = event;
   const sentAt = Number(event.tsMs);
   const base = { id: event.msgId, conversation, sender, senderName, sentAt, mine: sender === me, inboxSeq, groupSeq };
@@ -135,7 +138,7 @@ export function toEntry(event: wire.Event, me: bigint): Entry | undefined {
     deleted: false,
     reactions: event.reactions.map(({ emoji, count, mine }) => ({ emoji, count, mine })),
     version: event.asOfSeq,
-    ...("isDecrypted" in event && { isDecrypted: true }),
+    ...(event.isDecrypted && { isDecrypted: true }),
     ...(event.deleted && DELETED),
   };
 }

@@ -120,6 +120,11 @@ export function isRevoked(error: Failure | undefined): boolean {
   return error?.code === ErrorCode.BAD_TOKEN && /revoked|was erased/.test(error.message);
 }
 
+/** Like `isRevoked`, except for a revoked token, because the device can connect with another. */
+export function isDeviceRevoked(error: Failure | undefined): boolean {
+  return error?.code === ErrorCode.BAD_TOKEN && /device was revoked|was erased/.test(error.message);
+}
+
 /** An import on demand is tried this often. A deployment may have removed its file. */
 export const LOAD_ATTEMPTS = 4;
 

@@ -17,6 +17,7 @@ import type { Copy } from "../sdk/e2ee/transcript.js";
 import { deleteFile, download, listFiles, upload } from "../sdk/media.js";
 import { ErrorCode, memoryStorage, type ChatClient, type ChatOptions, type Message, type Sent } from "../sdk/node.js";
 import { search } from "../sdk/search.js";
+import { DEVICE_KEY } from "../sdk/storage/records.js";
 import { chatctl } from "./support/chatctl.js";
 import { device, filesWith, LOCKED, reads } from "./support/encrypted.js";
 import { CHATD, Server, temporaryDirectory } from "./support/server.js";
@@ -83,7 +84,11 @@ test("a sign-out that cannot update the archive erases nothing, unless it may di
   const storages = [memoryStorage(), memoryStorage(), memoryStorage(), memoryStorage()] as const;
   const open = async (name: string, at: number): Promise<ChatClient> => {
     const client = await device(own, name, { storage: storages[at] });
-    return createRecoveryKey(client).then(() => client);
+    await createRecoveryKey(client);
+    await backUpHistory(client);
+    const { id } = await createEncryptedGroup(client, "Own");
+    await client.send(id, "after the backup");
+    return client;
   };
   const clients = await Promise.all([open("sol", 0), open("sue", 1), open("sim", 2), open("rev", 3)]);
   const [refused, offline, closed, revoked] = clients;
@@ -116,6 +121,27 @@ test("a sign-out that cannot update the archive erases nothing, unless it may di
   await own.restart();
   await Promise.all([refused, offline, closed].map((it) => it.signOut({ discard: true })));
   assert.deepEqual(await hasKeys(), [false, false, false, false]);
+});
+
+test("a client that is closed or offline signs out if its archive is complete", async () => {
+  const [first, second] = [memoryStorage(), memoryStorage()];
+  const [closed, other] = [
+    await archived("cas", ["one"], { storage: first }),
+    await archived("cob", ["two"], { storage: second }),
+  ];
+  for (const { old } of [closed, other]) await old.close();
+  const offline = server.client("cob", { storage: second, encryption, token: () => Promise.reject(new Error("none")) });
+  await Promise.all([closed.old.signOut(), offline.signOut()]);
+  for (const storage of [first, second]) assert.deepEqual([...(await storage.load()).keys()], [DEVICE_KEY]);
+});
+
+test("a revoked token is no reason to erase messages that the archive lacks", async () => {
+  const { old, id } = await archived("tok", ["early"]);
+  await peer.send(id, "late");
+  await reads(old, id, ["early", "late"]);
+  await server.api("DELETE", "users/tok/tokens");
+  await eventually(() => old.status, "closed");
+  await assert.rejects(old.signOut(), { code: ErrorCode.UNARCHIVED, message: /token/ });
 });
 
 test("a sign-out whose last upload never succeeds fails in time, and a later one loses nothing", async (t) => {

@@ -17,10 +17,12 @@ import {
   type MediaContent,
   type PendingMessage,
 } from "../sdk/node.js";
+import { sendUpload } from "../sdk/media/sending.js";
 import { readQueue, readUploads } from "../sdk/storage/records.js";
 import { device, filesWith } from "./support/encrypted.js";
 import { Server, temporaryDirectory } from "./support/server.js";
 import { collect, eventually, texts, until } from "./support/waiting.js";
+import { wiretap } from "./support/wiretap.js";
 
 const server = await Server.start(["--dev", "--set=media.file_bytes=1Mi", "--set=media.quota_bytes=1Mi"]);
 after(() => server.stop());
@@ -292,4 +294,18 @@ test("the uploads of a refused message go when it is dismissed, also offline, un
   await eventually(names, ["own", "reused", "signed out"]);
   await again.signOut();
   assert.deepEqual(await names(), ["own", "reused"]);
+});
+
+test("a message that is refused as TOO_OLD may be stored, so it keeps its files", async () => {
+  const tap = wiretap();
+  const wes = await server.user("wes", { WebSocket: tap.WebSocket });
+  tap.tamper = (body) =>
+    void (body.case === "sent" && Object.assign(body, { case: "error", value: { code: ErrorCode.TOO_OLD } }));
+  const tooOld = { code: ErrorCode.TOO_OLD };
+  await assert.rejects(sendFiles(wes, "xia", [new File(["bytes"], "queued")]), tooOld);
+  await assert.rejects(sendUpload(wes, "xia", await upload(wes, new File(["bytes"], "uploaded"))), tooOld);
+  assert.equal(wes.refused.length, 2);
+  // A sign-out dismisses both, and waits for the deletions.
+  await wes.signOut();
+  assert.deepEqual((await listFiles(await server.user("wes"))).map((it) => it.name).sort(), ["queued", "uploaded"]);
 });

@@ -254,3 +254,15 @@ test("an event whose listener has not finished comes again at the next start, an
   const again = collect(server.client("oda", { storage }), "message");
   await eventually(() => texts(again).sort(), ["later", "later", "stuck", "stuck in a channel"]);
 });
+
+test("a listener's rejection is logged, and does not end the process", async (t) => {
+  const { mock } = t.mock.method(console, "error", () => undefined);
+  const [pat, error] = [await server.user("pat"), new Error("the app has caught this")];
+  pat.on("message", () => {
+    const work = Promise.reject(error);
+    work.catch(() => undefined);
+    return work;
+  });
+  await (await server.user("quy")).send("pat", "hello");
+  await eventually(() => mock.calls.map((it) => it.arguments), [[error]]);
+});

@@ -11,10 +11,12 @@ import { Store } from "../sdk/e2ee/store.js";
 import { storedCopies } from "../sdk/e2ee/transcript.js";
 import { download, listFiles } from "../sdk/media.js";
 import { memoryStorage, type ChatClient, type ChatStorage } from "../sdk/node.js";
+import { readDevice } from "../sdk/storage/records.js";
 import { chatctl } from "./support/chatctl.js";
 import { device, reads } from "./support/encrypted.js";
 import { Server, temporaryDirectory } from "./support/server.js";
 import { eventually, texts, until } from "./support/waiting.js";
+import { wiretap } from "./support/wiretap.js";
 
 const DAY_MS = 86_400_000;
 const token = join(temporaryDirectory(), "token");
@@ -42,12 +44,17 @@ async function decrypted(storage: ChatStorage): Promise<unknown[]> {
   return copies.map(({ event: { what } }) => what.case === "message" && what.value.content?.kind.value).sort();
 }
 
-/** Starts the device a day after its last comparison, and waits for the next one. */
+/** Starts the device a day after its last comparison, and waits for the next one. Each page has one event. */
 async function dayLater(t: TestContext, server: Server, storage: ChatStorage): Promise<ChatClient> {
   const pass = (): Promise<{ beganAt: number; group?: bigint } | undefined> => new Store(storage).get("revalidation");
   const [last, now] = [(await pass())?.beganAt ?? assert.fail(), Date.now.bind(Date)];
   t.mock.method(Date, "now", () => now() + DAY_MS);
-  const client = await device(server, "ana", { storage, cache: true });
+  const tap = wiretap();
+  tap.tamper = ({ case: kind, value }) => {
+    if (kind === "historyPage" && value.events.splice(1).length > 0)
+      Object.assign(value, { more: true, next: value.events[0]?.msgId });
+  };
+  const client = await device(server, "ana", { storage, cache: true, WebSocket: tap.WebSocket });
   await until("the comparison has ended", async () => {
     const { beganAt = 0, group } = (await pass()) ?? {};
     return beganAt > last && group === undefined;
@@ -90,6 +97,38 @@ test("an erased user's messages leave the storage, the views' copies and the arc
   assert.equal(chunks.flat().length, 1);
 });
 
+test("the list's copy loses the last message of a conversation that was never opened within a day", async (t) => {
+  const { server } = await start(t);
+  const storage = memoryStorage();
+  const ana = await device(server, "ana", { storage, cache: true });
+  const copy = async (): Promise<boolean[]> => {
+    const list = (await storage.load()).get("view-list") ?? "";
+    return [list.includes("Never opened"), list.includes("old words")];
+  };
+  await ana.send((await ana.createGroup("Never opened", [])).id, "old words");
+  ana.conversations();
+  await eventually(copy, [true, true]);
+  await ana.close();
+  await (await device(server, "ana", { storage, cache: true })).close();
+  assert.deepEqual(await copy(), [true, true]);
+  await dayLater(t, server, storage);
+  await eventually(copy, [true, false]);
+});
+
+test("without a gap, the expired messages of a quiet and of a busy group leave the storage", async (t) => {
+  const world = await start(t);
+  const storage = memoryStorage();
+  const ana = await device(world.server, "ana", { storage });
+  const [quiet, busy] = [await createEncryptedGroup(ana, "Quiet"), await createEncryptedGroup(ana, "Busy")];
+  for (const { id } of [quiet, busy]) await ana.send(id, "old").then(() => reads(ana, id, ["old"]));
+  await expire(world);
+  await ana.send(busy.id, "new");
+  await reads(ana, busy.id, ["new"]);
+  await ana.close();
+  await dayLater(t, world.server, storage);
+  assert.deepEqual(await decrypted(storage), ["new"]);
+});
+
 test("after a gap, expired messages and a deleted group leave the storage", async (t) => {
   const world = await start(t);
   const storage = memoryStorage();
@@ -109,7 +148,7 @@ test("after a gap, expired messages and a deleted group leave the storage", asyn
   await reads(later, stays.id, ["new"]);
 });
 
-for (const kind of ["a snapshot of its disk", "an empty store"]) {
+for (const kind of ["a snapshot of its disk", "a snapshot that causes no gap", "an empty store"]) {
   test(`the messages that a server has lost to ${kind} stay on the device`, async (t) => {
     const { server } = await start(t);
     const [storage, snapshot] = [memoryStorage(), join(temporaryDirectory(), "data")];
@@ -118,20 +157,44 @@ for (const kind of ["a snapshot of its disk", "an empty store"]) {
       ana.send(id, all.at(-1) ?? "").then(() => reads(ana, id, all));
     const early = await createEncryptedGroup(ana, "Early");
     await post(early.id, ["saved"]);
+    const bo = await device(server, "bo");
+    const joined = await createEncryptedGroup(bo, "Joined");
     await server.kill();
     cpSync(server.dataDirectory, snapshot, { recursive: true });
     await server.restart();
     await post(early.id, ["saved", "lost"]);
     await post((await createEncryptedGroup(ana, "Late")).id, ["lost with its group"]);
+    await bo.addMembers(joined.id, ["ana"]);
+    await bo.send(joined.id, "lost with the membership");
+    await reads(ana, joined.id, ["lost with the membership"]);
+    await bo.close();
     await ana.close();
     await server.kill();
     rmSync(server.dataDirectory, { recursive: true });
     if (kind !== "an empty store") cpSync(snapshot, server.dataDirectory, { recursive: true });
     await server.restart();
+    const causesGap = kind !== "a snapshot that causes no gap";
+    if (!causesGap) {
+      // The inbox and the marks pass the device's cursor.
+      const ahead = memoryStorage();
+      const [other, cy] = [await server.user("ana", { storage: ahead }), await server.user("cy")];
+      const { id } = await cy.createGroup("Busy", ["ana"]);
+      const cursor = async (of: ChatStorage): Promise<{ inboxSeq: bigint; marksVersion: bigint }> =>
+        readDevice(await of.load()).cursor ?? assert.fail();
+      await until("the other device is ahead", async () => {
+        other.markSeen(await cy.send(id, "more"));
+        const [own, others] = [await cursor(storage), await cursor(ahead)];
+        return others.inboxSeq > own.inboxSeq && others.marksVersion > own.marksVersion;
+      });
+      // A node notices a cursor from another history only among the events since its start.
+      await server.kill();
+      await server.restart();
+    }
 
     for (let days = 0; days < 2; days++) {
       await (await dayLater(t, server, storage)).close();
-      assert.deepEqual(await decrypted(storage), ["lost", "lost with its group", "saved"]);
+      assert.deepEqual(await decrypted(storage), ["lost", "lost with its group", "lost with the membership", "saved"]);
     }
+    assert.equal(readDevice(await storage.load()).restores !== undefined, causesGap);
   });
 }

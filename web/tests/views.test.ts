@@ -9,6 +9,7 @@ import { type ChatClient, ErrorCode, fileStorage, memoryStorage, type Message } 
 import { device } from "./support/encrypted.js";
 import { Server, temporaryDirectory, WEB } from "./support/server.js";
 import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
+import { wiretap } from "./support/wiretap.js";
 
 const server = await Server.start();
 after(() => server.stop());
@@ -189,4 +190,18 @@ test("the views withhold what a blocked user writes in a plain group, until the 
   );
   await pia.unblock("troll");
   await eventually(views, all);
+});
+
+test("a block and its end reach the views although the list of blocks cannot be read", async () => {
+  const tap = wiretap();
+  const [ria, pest] = [await server.user("ria", { WebSocket: tap.WebSocket }), await server.user("pest")];
+  const { id } = await pest.createGroup("Club", ["ria"]);
+  await pest.send(id, "rude");
+  const timeline = ria.timeline(id);
+  await eventually(() => texts(timeline.entries), ["rude"]);
+  tap.tamper = (body) => void (body.case === "blockedPage" && Object.assign(body, { case: "done", value: {} }));
+  await ria.block(pest.id);
+  await eventually(() => texts(timeline.entries), [""]);
+  await ria.unblock(pest.id);
+  await eventually(() => texts(timeline.entries), ["rude"]);
 });

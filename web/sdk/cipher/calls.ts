@@ -39,7 +39,7 @@ export type RecoveryStatus = "off" | "needsKey" | "on";
 
 export type RecoveryJob =
   | { readonly step: "restore"; readonly key: Uint8Array }
-  | { readonly step: "create" | "backUp" | "backUpLast" | "delete" };
+  | { readonly step: "create" | "backUp" | "backUpBeforeSignOut" | "delete" };
 
 export type Call =
   | { readonly type: "recoveryStatus" }

@@ -3,6 +3,7 @@
 import { clone, equals } from "@bufbuild/protobuf";
 import { Sleepers } from "../backoff.js";
 import type { CipherHost } from "../cipher.js";
+import type { RevealedEvent } from "../convert.js";
 import { ErrorCode, type ChatError } from "../errors.js";
 import { expect } from "../frames.js";
 import { EventSchema, type Event, type HistoryPage, type Member } from "../gen/chat_pb.js";
@@ -221,7 +222,8 @@ export class EncryptedGroup {
   async #update<Result>(change: (draft: GroupRecord) => Result | Promise<Result>): Promise<Result> {
     const draft = { ...this.#record };
     const result = await change(draft);
-    await this.context.store.put(groupKey(this.id), { ...draft, mls: draft.mls?.encode() });
+    const [{ store }, key, stored] = [this.context, groupKey(this.id), { ...draft, mls: draft.mls?.encode() }];
+    await (draft.outgoing.length > 0 ? store.putUnarchived(key, stored) : store.put(key, stored));
     this.#record = draft;
     this.#changes.wake();
     return result;
@@ -274,8 +276,8 @@ export class EncryptedGroup {
 }
 
 /** Marks an event for the views, which hide a blocked user only in plain groups. */
-export function asDecrypted(event: Event): Event {
-  return Object.assign(event, { isDecrypted: true });
+export function asDecrypted(event: Event): RevealedEvent {
+  return { ...event, isDecrypted: true };
 }
 
 /** A stored notice without the names or picture that the server's copy lacks, because an erasure has removed them. */

@@ -14,7 +14,7 @@ import type { Transport } from "../files/address.js";
 import { downloadFromAnyServer, uploadWithRetries } from "../files/transfer.js";
 import { fromUtf8, toUtf8 } from "../utf8.js";
 import { keyId, openChunk, sealChunk, toChunks } from "./archive.js";
-import type { EncryptedGroup } from "./encrypted-group.js";
+import type { EncryptedGroup, StoredGroup } from "./encrypted-group.js";
 import { Mutex } from "./mutex.js";
 import { closed, type Store } from "./store.js";
 import { mergeCopies, storedCopies, type Copy } from "./transcript.js";
@@ -32,8 +32,8 @@ const KEPT_JOBS = 32;
 const MAX_INDEX_READS = 3;
 /** A file is replaced when this many downloads in a row have failed with a retryable error. */
 const MAX_FAILED_DOWNLOADS = 3;
-/** The last backup is repeated for the messages that arrive meanwhile. A busy group must not prevent a sign-out. */
-const MAX_LAST_BACKUPS = 3;
+/** The backup before a sign-out is repeated for the messages that arrive meanwhile. A busy group must not prevent a sign-out. */
+const MAX_SIGN_OUT_BACKUPS = 3;
 /** Expiry causes no event, so a regular backup asks this often which messages have expired. */
 const EXPIRY_CHECK_INTERVAL_MS = 86_400_000;
 
@@ -120,7 +120,7 @@ export class Recovery {
       if (job.step === "restore") return { count: await this.#restore(job.key) };
       if (job.step === "create") return { key: await this.#create() };
       if (job.step === "delete") await this.#delete();
-      else if (job.step === "backUpLast") await this.#backUpLast();
+      else if (job.step === "backUpBeforeSignOut") await this.#backUpBeforeSignOut();
       else if (!(await this.#backUp({ verifyFiles: true })))
         refuse(ErrorCode.NO_KEYS, "this device has no recovery key: create one, or restore the history with it");
       return {};
@@ -145,13 +145,13 @@ export class Recovery {
   }
 
   /** Updates the archive before a sign-out erases the messages. */
-  async #backUpLast(): Promise<void> {
+  async #backUpBeforeSignOut(): Promise<void> {
     // A sent message can be archived only once its event is processed.
     for (const id of await this.store.list("group-")) {
       const group = await this.group(BigInt(id));
       if (group.record.outgoing.length > 0) await group.catchUp().catch(ignoreFinal);
     }
-    for (let count = 0; count < MAX_LAST_BACKUPS; count++) {
+    for (let count = 0; count < MAX_SIGN_OUT_BACKUPS; count++) {
       if (!(await this.#backUp({ verifyFiles: false })) || this.#archivedVersion === this.store.version) return;
     }
   }
@@ -204,7 +204,7 @@ export class Recovery {
     const revived = index.entries.filter((entry) => record.retired?.includes(entry.name) && !isOwn(record, entry));
     for (const entry of revived) await this.#remove(entry);
     if (verifyFiles || Date.now() - this.#floorsCheckedAt >= EXPIRY_CHECK_INTERVAL_MS) await this.#readFloors();
-    const { version } = this.store;
+    const { version, messagesVersion } = this.store;
     if (version !== this.#archivedVersion) await this.#uploadChanges(record, index, me.device);
     this.#archivedVersion = version;
     if (verifyFiles || abandoned.length > 0 || record.files.some((it) => it.failures)) {
@@ -219,6 +219,8 @@ export class Recovery {
         throw new ChatError({ code: ErrorCode.STORAGE_UNAVAILABLE, message, retryable });
       }
     }
+    const groups = await this.store.values<StoredGroup>("group-");
+    if (groups.every(({ outgoing }) => outgoing.length === 0)) await this.store.markArchived(messagesVersion);
     for (const entry of abandoned) await this.#remove(entry);
     return true;
   }
@@ -301,6 +303,7 @@ export class Recovery {
       const old = files.get(from);
       const hash = hex(await digest("SHA-256", plaintext));
       if (old?.hash === hash) continue;
+      await this.store.unmarkArchived();
       // An earlier installation may have had the same device number.
       const name = old?.name ?? `${NAME}.${device}.${randomId()}`;
       const upload = (): Promise<string> =>
@@ -368,6 +371,7 @@ export class Recovery {
   async #currentRecord(index: Index): Promise<RecoveryRecord | undefined> {
     const record = await this.store.get<RecoveryRecord>(NAME);
     if (!record || (await keyId(record.key)) === index.keyId) return record;
+    await this.store.unmarkArchived();
     for (const entry of index.entries) if (isOwn(record, entry)) await this.#set(entry.name, "");
     for (const { id } of record.files) await this.#deleteFile(id);
     await this.store.delete(NAME);

@@ -2,12 +2,19 @@
 
 import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
 import { ChatError, ErrorCode, storageFailure } from "../errors.js";
-import { VAULT_PREFIX } from "../storage/records.js";
+import { ARCHIVED_KEY, VAULT_PREFIX } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
+import { Mutex } from "./mutex.js";
 
 export class Store {
   /** Rises at the end of each write. */
   version = 0;
+  /** Rises at the end of each write that the archive needs. */
+  messagesVersion = 0;
+  /** Keeps those writes apart from the changes of the mark that the archive is complete. */
+  readonly #marking = new Mutex();
+  /** Whether the storage has that mark. It is unset while that is unknown. */
+  #isMarked: boolean | undefined;
   readonly #writes = new Set<Promise<void>>();
   #isStopped = false;
 
@@ -42,10 +49,34 @@ export class Store {
     return this.#write(() => this.storage.delete(VAULT_PREFIX + name));
   }
 
+  /** Like `put`, for a value with a message that the archive lacks. */
+  putUnarchived(name: string, value: object): Promise<void> {
+    return this.#marking.run(async () => {
+      await this.#setMark(false);
+      await this.put(name, value).finally(() => this.messagesVersion++);
+    });
+  }
+
+  /** Marks the archive as complete, unless a message was written after this `messagesVersion`. */
+  markArchived(messagesVersion: number): Promise<void> {
+    return this.#marking.run(() => this.#setMark(messagesVersion === this.messagesVersion));
+  }
+
+  unmarkArchived(): Promise<void> {
+    return this.#marking.run(() => this.#setMark(false));
+  }
+
   /** Refuses further writes and waits for those under way, because another tab is about to own the records. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await Promise.allSettled(this.#writes);
+  }
+
+  async #setMark(isMarked: boolean): Promise<void> {
+    if (this.#isMarked === isMarked) return;
+    this.#isMarked = undefined;
+    await this.#write(() => (isMarked ? this.storage.put(ARCHIVED_KEY, "true") : this.storage.delete(ARCHIVED_KEY)));
+    this.#isMarked = isMarked;
   }
 
   async #texts(prefix: string): Promise<[name: string, text: string][]> {

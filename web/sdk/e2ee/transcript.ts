@@ -248,7 +248,8 @@ export class Transcript {
   }
 
   #write(event: Event, record: Omit<EventRecord, "event">): Promise<void> {
-    return this.store.put(this.#key(event.msgId), { ...record, event: toBinary(EventSchema, event) });
+    const [key, value] = [this.#key(event.msgId), { ...record, event: toBinary(EventSchema, event) }];
+    return isDecrypted(event) ? this.store.putUnarchived(key, value) : this.store.put(key, value);
   }
 
   /** The record of the index that holds the notice at this position. */

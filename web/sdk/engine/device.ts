@@ -50,12 +50,14 @@ export class Device {
     const { cursor, channels } = this.record;
     const [before, promises] = [{ cursor: cursor && { ...cursor }, channels }, [] as Promise<unknown>[]];
     this.publish({ type: "events", events }, promises);
-    let left = promises.length;
-    if (left > 0) this.#unhandled.add(before);
-    const settled = (): void =>
-      void (--left === 0 && !this.#isStopped && this.#unhandled.delete(before) && this.save());
-    // A rejection stays unhandled, as it would be without this.
-    for (const promise of promises) void promise.finally(settled);
+    if (promises.length === 0) return;
+    this.#unhandled.add(before);
+    // A handler hides a rejection from the runtime, and throwing it again would end a process whose app has caught it.
+    void Promise.all(promises.map((it) => it.catch(console.error))).then(() => {
+      if (this.#isStopped) return;
+      this.#unhandled.delete(before);
+      void this.save();
+    });
   }
 
   /** Resolves after the last write. The events whose listeners are still at work come again at the next start. */

@@ -7,8 +7,16 @@ import type { Session } from "./session.js";
 
 /** How long signing out waits for the server. */
 export const SIGN_OUT_TIMEOUT_MS = 5_000;
-/** How long a sign-out waits for the last update of the recovery archive. */
+/** How long a sign-out waits for the update of the recovery archive. */
 export const ARCHIVE_TIMEOUT_MS = 15_000;
+
+/** Waits for `work`, but no longer than signing out may take. */
+export function waitAtSignOut(work: Promise<void>): Promise<void> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS);
+    void work.then(resolve).then(() => clearTimeout(timer));
+  });
+}
 
 /** Revokes the session's device, which also ends its push subscription. Resolves with whether that has succeeded. */
 export async function revoke(session: Session, { device }: DeviceRecord): Promise<boolean> {
@@ -60,7 +68,9 @@ export async function revokeEarlier(
       continue;
     }
     const drop = (): void => own.drop("the device was not revoked");
-    const own: Session = connect(device, (body) => void (body.case === "welcome" && own.request(request).catch(drop)));
+    const own: Session = connect(device, (body) => {
+      if (body.case === "welcome") own.request(request).catch(drop);
+    });
     void session.ended.then(drop);
     // The server confirms by ending the session.
     if ((await own.ended).code !== ErrorCode.BAD_TOKEN) left.push(device);

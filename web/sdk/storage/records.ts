@@ -26,6 +26,8 @@ export const MESSAGE_PREFIXES = [UPLOAD_PREFIX, QUEUE_PREFIX, SENT_PREFIX, ...RE
 export const VAULT_PREFIX = "vault-";
 /** The device has this record while it knows a recovery key. */
 export const RECOVERY_KEY = `${VAULT_PREFIX}recovery`;
+/** The device has this record while the recovery archive has all of its messages. */
+export const ARCHIVED_KEY = `${VAULT_PREFIX}archived`;
 /** Begins the keys of the views' copies, which are not loaded at the start either. */
 export const VIEW_PREFIX = "view-";
 /** Begins the keys of the files that wait for their upload. Their values are no texts, and are not loaded at the start. */

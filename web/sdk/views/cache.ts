@@ -19,6 +19,7 @@ const REVALIDATION_CHECK_INTERVAL_MS = 3_600_000;
 /** In a busy conversation, a copy is written this often. */
 const WRITE_INTERVAL_MS = 1_000;
 const LIST = "list";
+const LIST_SAVED_AT = "list-saved-at";
 const INDEX = "index";
 
 /** The conversations that have a copy, each with the time when a view last read it from the server, oldest first. */
@@ -66,7 +67,9 @@ export class ViewCache {
   saveList(items: readonly Conversation[]): void {
     this.#list = items;
     this.#write(async () => {
-      if (this.#list === items) await this.#put(LIST, items.slice(0, MAX_CONVERSATIONS));
+      if (this.#list !== items) return;
+      await this.#put(LIST, items.slice(0, MAX_CONVERSATIONS));
+      await this.#put(LIST_SAVED_AT, Date.now());
     });
   }
 
@@ -80,9 +83,10 @@ export class ViewCache {
     clearTimeout(this.#timer);
     if (this.client.status !== "online") return;
     this.#timer = setTimeout(() => void this.#revalidate().catch(() => undefined), REVALIDATION_CHECK_INTERVAL_MS);
-    for (const [conversation, savedAt, comparedAt = savedAt] of (await this.#run(() => this.#get<Index>(INDEX))) ??
-      []) {
-      if (Math.abs(Date.now() - comparedAt) < REVALIDATION_INTERVAL_MS) continue;
+    this.#write(() => this.#dropOldLastMessages());
+    const index = (await this.#run(() => this.#get<Index>(INDEX))) ?? [];
+    for (const [conversation, savedAt, comparedAt = savedAt] of index) {
+      if (!isDue(comparedAt)) continue;
       const stored = (await this.timeline(conversation)) ?? [];
       const [first, last] = [stored[0]?.id ?? 0n, stored.at(-1)?.id ?? 0n];
       const current = new Map<bigint, Entry>();
@@ -106,15 +110,18 @@ export class ViewCache {
           INDEX,
           index.map((it) => (it[0] === conversation ? [it[0], it[1], Date.now()] : it)),
         );
-        const items = await this.#get<Conversation[]>(LIST);
-        const isCompared = (it: Conversation): boolean => it.id === conversation && (it.last?.id ?? 0n) <= last;
-        if (items)
-          await this.#put(
-            LIST,
-            items.map((it) => (isCompared(it) ? { ...it, last: current.get(it.last?.id ?? 0n) } : it)),
-          );
       });
     }
+  }
+
+  /** An old copy of the list loses its last messages, because comparing them would take a request for each. */
+  async #dropOldLastMessages(): Promise<void> {
+    const items = isDue((await this.#get<number>(LIST_SAVED_AT)) ?? 0) && (await this.#get<Conversation[]>(LIST));
+    if (items)
+      await this.#put(
+        LIST,
+        items.map((it) => ({ ...it, last: undefined })),
+      );
   }
 
   #add(entry: Entry): void {
@@ -186,6 +193,10 @@ export class ViewCache {
   #put(name: string | bigint, value: unknown): Promise<void> {
     return this.storage.put(VIEW_PREFIX + name, JSON.stringify(value, replace));
   }
+}
+
+function isDue(comparedAt: number): boolean {
+  return Math.abs(Date.now() - comparedAt) >= REVALIDATION_INTERVAL_MS;
 }
 
 /** Numbers and bytes become objects, because any string could be a user's text. */
