@@ -31,9 +31,9 @@ impl Remains {
     /// Deletes the segments. An unfinished file is left to the job that writes it, or to the next start.
     ///
     /// # Errors
-    /// If the files cannot be listed or deleted. The next start deletes them.
+    /// If the files cannot be listed or deleted. [`SegmentFiles::retry_removals`] repeats a failed deletion.
     pub fn delete(self) -> io::Result<()> {
-        let prefix = flush::prefix(self.key);
+        let (prefix, mut result) = (flush::prefix(self.key), Ok(()));
         for name in storage::names(&*self.storage, SEGMENT_DIR)? {
             let path = format!("{SEGMENT_DIR}/{name}");
             if path.starts_with(&prefix)
@@ -41,9 +41,9 @@ impl Remains {
                 && let Err(error) = self.storage.remove(&path)
                 && error.kind() != io::ErrorKind::NotFound
             {
-                return Err(error);
+                result = Err(error);
             }
         }
-        Ok(())
+        result
     }
 }

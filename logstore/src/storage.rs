@@ -9,10 +9,12 @@ use std::{io, sync::Arc};
 mod descriptors;
 pub mod disk;
 pub mod observed;
+mod removals;
 mod seal;
 #[cfg(feature = "simulated")]
 pub mod simulated;
 
+pub(crate) use removals::Removals;
 pub(crate) use seal::{Sealed, Use};
 
 /// A data directory on a real or simulated disk.

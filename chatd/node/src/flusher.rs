@@ -130,7 +130,7 @@ impl Flusher {
     pub fn delete(&self, remains: Remains, out: &mut Vec<FromFlusher>) {
         if let Err(error) = remains.delete() {
             out.push(FromFlusher::Remark(format!(
-                "the files of a retired replica stay until the next start: {error}"
+                "the files of a retired replica stay until the next purge round or start: {error}"
             )));
         }
     }

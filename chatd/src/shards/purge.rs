@@ -16,6 +16,8 @@ impl Shards {
     /// # Errors
     /// What the node still has to do.
     pub(crate) fn purge(&self, round: u64) -> Result<(), String> {
+        (self.files.retry_removals())
+            .map_err(|error| format!("it cannot remove an old segment: {error}"))?;
         let names = match self.shared.disk.list(SEGMENT_DIR) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
             names => names.map_err(|error| format!("its segments cannot be listed: {error}"))?,

@@ -13,7 +13,7 @@ use crate::{
     hot::RowBudget,
     mmap::FAULTS,
     plant::Planted,
-    storage::{Map, Storage},
+    storage::{Map, Removals, Storage},
 };
 use std::{
     collections::BTreeSet,
@@ -89,6 +89,8 @@ pub(crate) type Handle = maps::Handle<Open>;
 /// The bounded set of mapped segment files, which all shards of a data directory share.
 pub struct SegmentFiles {
     pub(crate) storage: Arc<dyn Storage>,
+    /// The same object as `storage`.
+    removals: Arc<Removals>,
     pub(crate) cache: BlockCache,
     pub(crate) plant: Planted,
     pub(crate) corruption: Corruption,
@@ -153,27 +155,28 @@ impl SegmentFiles {
             limits,
             fenced,
             access,
-            ..Self::bare(storage, cache)
+            ..Self::bare(Arc::new(Removals::new(storage)), cache)
         };
         Ok(Arc::new(files))
     }
 
     /// Opens the segments for inspection. It creates nothing and ignores fences.
     pub(crate) fn reading(storage: Arc<dyn Storage>, cache: BlockCache) -> Arc<Self> {
-        Arc::new(Self::bare(storage, cache))
+        Arc::new(Self::bare(Arc::new(Removals::new(storage)), cache))
     }
 
     /// A view of the same directory that reads with `pread` and has its own cache and its own
     /// limit of open files, so that background work evicts nothing that readers need.
     pub(crate) fn unshared(&self, cache_bytes: usize, open_files: usize) -> Arc<Self> {
-        let mut files = Self::bare(self.storage.clone(), BlockCache::new(cache_bytes));
+        let mut files = Self::bare(self.removals.clone(), BlockCache::new(cache_bytes));
         files.limits.maps = open_files;
         Arc::new(files)
     }
 
-    fn bare(storage: Arc<dyn Storage>, cache: BlockCache) -> Self {
+    fn bare(removals: Arc<Removals>, cache: BlockCache) -> Self {
         Self {
-            storage,
+            storage: removals.clone(),
+            removals,
             cache,
             plant: Planted::default(),
             corruption: Corruption::default(),
@@ -185,6 +188,14 @@ impl SegmentFiles {
             fenced: BTreeSet::new(),
             access: Access::Read,
         }
+    }
+
+    /// Repeats the removal of the files that an I/O error has left behind.
+    ///
+    /// # Errors
+    /// The I/O error and the path of a file that still cannot be removed.
+    pub fn retry_removals(&self) -> io::Result<()> {
+        self.removals.retry()
     }
 
     /// Maps that are open now, and their bytes.

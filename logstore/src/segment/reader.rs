@@ -68,7 +68,7 @@ impl Drop for Sealed {
             self.files
                 .cache
                 .remove_segment(self.handle.id, self.handle.blocks());
-            // What cannot be removed now is swept at the next start.
+            // `SegmentFiles::retry_removals` or the next start repeats a removal that fails.
             drop(self.files.storage.remove(&self.path));
             self.files.corruption.forget(&self.path);
         }

@@ -5,6 +5,7 @@ use logstore::{
     erase::RowSource,
     key::{Direction, Key, Row},
     segment::SegmentOptions,
+    storage::simulated::Fault,
 };
 
 const ERASED: u64 = 5;
@@ -100,4 +101,27 @@ fn a_run_can_be_rewritten_many_times_and_loses_replaced_and_redacted_rows() {
     );
     let body = |number| rig.shard.get(&Key::append(OTHER, 32, number)).unwrap();
     assert!(body(1).unwrap().body.is_none() && body(4).unwrap().body.is_some());
+}
+
+#[test]
+fn the_removal_of_a_replaced_run_is_repeated_until_it_succeeds() {
+    let mut rig = Rig::new(SegmentOptions::default());
+    for number in [1, 2] {
+        write(&mut rig, number);
+        rig.freeze_and_flush();
+    }
+    let job = rig.shard.merge_job(&rig.plan(0..2, None)).unwrap();
+    let merged = run_merge(job.in_format(rig.format)).unwrap();
+    let retired = rig.shard.install_merge(merged);
+    let (disk, inputs) = (&rig.disk, 2);
+    let kept = disk.files().len() - inputs;
+    disk.plan(disk.effects() + 1, Fault::Io);
+    drop(retired);
+    disk.plan(disk.effects() + 1, Fault::Io);
+    let error = rig.files.retry_removals().unwrap_err();
+    assert!(error.to_string().starts_with("segments/"), "{error}");
+    assert_eq!(disk.files().len(), kept + 1);
+    rig.files.retry_removals().unwrap();
+    assert_eq!(disk.files().len(), kept);
+    assert_eq!(rows_of(&rig, OTHER).len(), 6);
 }

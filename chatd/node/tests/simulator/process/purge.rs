@@ -10,7 +10,8 @@ impl Process {
         if !self.has_rewritten(round) {
             return Err("it has not rewritten its segments");
         }
-        if self.has_old_segment() {
+        let files = self.worker(SYSTEM).unwrap().segment_files();
+        if files.retry_removals().is_err() || self.has_old_segment() {
             return Err("it holds an old segment");
         }
         self.give_log(ToLog::Purge(round));
@@ -18,12 +19,6 @@ impl Process {
         is_done
             .then_some(())
             .ok_or("it has not replaced its WAL files")
-    }
-
-    /// Whether the node has finished its rewrites, but may have failed to unlink one of their inputs.
-    /// It removes that file at its next start.
-    pub(crate) fn needs_restart(&self, round: u64) -> bool {
-        self.fails && self.has_rewritten(round) && self.has_old_segment()
     }
 
     fn has_rewritten(&self, round: u64) -> bool {

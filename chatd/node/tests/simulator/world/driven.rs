@@ -444,9 +444,6 @@ impl Cluster for Driven<'_> {
         let world = &mut *self.world();
         let nodes = world.purged_nodes().into_iter();
         let waiting = nodes.filter_map(|at| {
-            if world.nodes[at].needs_restart(round) {
-                world.stop(at, SimulatedDisk::kill);
-            }
             let why = match world.is_paused(at) {
                 true => "it does not answer",
                 false => world.nodes[at].purge(round).err()?,
