@@ -37,6 +37,13 @@ impl Survey {
         bytes
     }
 
+    /// The id and the `cluster.host` of each member that has answered with one.
+    pub(super) fn hosts(&self, topology: &Topology) -> Vec<(u64, &str)> {
+        let host = |node| Some((node, self.of(node).ok()?.host.as_deref()?));
+        let members = topology.members.iter();
+        members.filter_map(|it| host(it.id())).collect()
+    }
+
     pub(super) fn moves(&self, topology: &Topology) -> Moves {
         let sizes = self.shard_bytes(topology);
         let measured =

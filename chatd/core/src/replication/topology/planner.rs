@@ -1,6 +1,6 @@
 //! The planner, a pure function from a topology to a balanced desired placement.
 //!
-//! Its goals, in order: the replicas of a shard are in distinct zones; nodes hold equal numbers of
+//! Its goals, in order: the replicas of a shard are in distinct zones, where a node without one counts its host; nodes hold equal numbers of
 //! replicas; few replicas move; nodes hold similar numbers of bytes; nodes lead equal numbers of
 //! shards.
 
@@ -19,6 +19,15 @@ pub struct Goal<'a> {
     pub replication: Option<u32>,
     /// The size of one replica of each shard. A missing size counts as 0.
     pub bytes: &'a [u64],
+    /// The id and the host of each member that has reported one.
+    pub hosts: &'a [(u64, &'a str)],
+}
+
+/// What a node fails together with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Domain<'a> {
+    Zone(&'a str),
+    Host(&'a str),
 }
 
 /// The change that balances the cluster. It names only the shards whose desired placement changes.
@@ -27,7 +36,12 @@ pub struct Goal<'a> {
 pub fn plan(topology: &Topology, goal: Goal<'_>) -> TopologyChange {
     let stays = |member: &&super::Member| !member.leaving && !goal.leave.contains(&member.id());
     let members: Vec<_> = topology.members.iter().filter(stays).collect();
-    let zones: Vec<_> = members.iter().map(|member| member.zone()).collect();
+    let host_of = |node| goal.hosts.iter().find(|it| it.0 == node).map(|it| it.1);
+    let zones = members.iter().map(|member| match member.zone() {
+        "" => host_of(member.id()).map(Domain::Host),
+        zone => Some(Domain::Zone(zone)),
+    });
+    let zones: Vec<_> = zones.collect();
     let replication = goal.replication.unwrap_or(topology.replication) as usize;
     let balanced = |start: fn(&ShardPlacement) -> Vec<u64>| {
         let index = |node: &u64| members.binary_search_by_key(node, |it| it.id()).ok();

@@ -274,7 +274,7 @@ impl World {
             let goal = Goal {
                 leave,
                 replication: Some(REPLICATION as u32),
-                bytes: &[],
+                ..Goal::default()
             };
             planner::plan(topology, goal)
         };

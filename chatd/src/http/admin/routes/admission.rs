@@ -81,6 +81,7 @@ pub(super) async fn preview(
         leave: &[],
         replication: request.replication,
         bytes: &survey.shard_bytes(&before),
+        hosts: &survey.hosts(&before),
     };
     let after = before.apply(&planner::plan(&before, goal))?;
     Ok(Json(PlacementChange {

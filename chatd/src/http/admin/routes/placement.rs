@@ -96,11 +96,12 @@ pub(super) async fn rebalance(State(admin): State<Arc<Admin>>, body: Bytes) -> C
         dry_run: request.dry_run,
         min_free_percent: None,
     };
-    commit(&admin, checks, |topology, bytes| {
+    commit(&admin, checks, |topology, survey| {
         let goal = Goal {
             leave: &[],
             replication: request.replication,
-            bytes,
+            bytes: &survey.shard_bytes(topology),
+            hosts: &survey.hosts(topology),
         };
         planner::plan(topology, goal)
     })
@@ -135,11 +136,12 @@ pub(super) async fn decommission(
         dry_run: request.dry_run,
         min_free_percent: request.min_free_percent,
     };
-    commit(&admin, checks, |topology, bytes| {
+    commit(&admin, checks, |topology, survey| {
         let goal = Goal {
             leave,
             replication: None,
-            bytes,
+            bytes: &survey.shard_bytes(topology),
+            hosts: &survey.hosts(topology),
         };
         planner::plan(topology, goal)
     })
@@ -207,13 +209,13 @@ struct Checks {
     min_free_percent: Option<u8>,
 }
 
-/// Computes a change from the committed topology and the shards' sizes, checks it, and commits it.
+/// Computes a change from the committed topology and the members' statuses, checks it, and commits it.
 /// A stale change is computed again, until the port's request timeout. If the client named the
 /// revision, the next attempt refuses the change as stale.
 async fn commit(
     admin: &Admin,
     checks: Checks,
-    change: impl Fn(&Topology, &[u64]) -> TopologyChange,
+    change: impl Fn(&Topology, &Survey) -> TopologyChange,
 ) -> Changed {
     let handle = admin.topology()?;
     loop {
@@ -222,7 +224,7 @@ async fn commit(
             tokio::join!(handle.change(TopologyChange::default()), survey(admin));
         let before = before?;
         let survey = survey?;
-        let change = change(&before, &survey.shard_bytes(&before));
+        let change = change(&before, &survey);
         let mut after = Arc::new(before.apply(&change)?);
         survey.check_targets(&before, &after, checks.min_free_percent)?;
         survey.check_quorums(&before, &after)?;

@@ -23,13 +23,13 @@ struct Board<'a> {
 /// Returns the nodes of each shard, as close to `start` as balance allows. Nodes that stay keep
 /// their order.
 pub(super) fn balance(
-    zones: &[&str],
+    zones: &[Option<impl PartialEq>],
     start: Vec<Vec<usize>>,
     sizes: &[u64],
     replication: usize,
 ) -> Vec<Vec<usize>> {
-    let zone_of = |(node, zone): (usize, &&str)| {
-        let first = zones.iter().position(|it| it == zone && !zone.is_empty());
+    let zone_of = |(node, zone): (usize, &Option<_>)| {
+        let first = zones.iter().position(|it| it == zone && zone.is_some());
         first.unwrap_or(node)
     };
     let mut board = Board {

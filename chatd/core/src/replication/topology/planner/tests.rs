@@ -170,3 +170,35 @@ fn a_second_decommission_drops_the_waiting_moves_onto_its_node() {
     let before = bootstrapped(&[""; 6], 60, 3);
     assert_eq!(leave(&leave(&before, &[6]), &[5]).moves().len(), 60);
 }
+
+#[test]
+fn nodes_without_a_zone_are_separated_by_host_and_others_only_by_zone() {
+    let hosts = &[(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")];
+    let goal = Goal {
+        hosts,
+        ..Goal::default()
+    };
+    let is_spread = |topology: &Topology| {
+        topology.shards.iter().all(|shard| {
+            let hosts = shard.desired.iter().map(|node| node.div_ceil(2));
+            hosts.collect::<BTreeSet<_>>().len() == 3
+        })
+    };
+    let balanced = |zones: &[&str]| settled(planned(&bootstrapped(zones, 16, 3), Goal::default()));
+    let before = balanced(&[""; 6]);
+    let after = settled(planned(&before, goal));
+    assert!(!is_spread(&before) && is_spread(&after));
+    assert_eq!(plan(&after, goal).desired, []);
+
+    // No replica moves unless that separates it from another one.
+    assert_eq!(
+        plan(&balanced(&["x", "y", "z", "x", "y", "z"]), goal).desired,
+        []
+    );
+    for hosts in [
+        hosts.map(|it| (it.0, "a")).as_slice(),
+        &[(1, "a"), (2, "b")],
+    ] {
+        assert_eq!(plan(&before, Goal { hosts, ..goal }).desired, []);
+    }
+}
