@@ -17,6 +17,7 @@ mod import;
 mod json_client;
 mod lifecycle;
 mod load;
+mod lost_cursors;
 mod manual;
 mod media;
 mod moderation;

@@ -323,16 +323,18 @@ impl<S: ShardStore> Leading<'_, S> {
     /// Whether the cursor that a device claims is from another history. If so, the leader remembers it.
     fn note_lost_cursor(&mut self, attach: &Attach, acked: u64, head: u64, seen_ms: u64) -> bool {
         let generation = self.state.generation();
+        let user = attach.identity.user;
+        let noted = (self.leader.sessions.lost_cursors).remove(&(user, attach.device));
         // A cursor of another generation gets GAP anyway, and its next one may have the same number.
         let resume = attach
             .resume
             .filter(|it| [0, generation].contains(&it.generation));
-        let (user, Some(claimed)) = (attach.identity.user, resume.map(|it| it.inbox_seq)) else {
+        let Some(claimed) = resume.map(|it| it.inbox_seq) else {
             return false;
         };
         let is_new = claimed > head || self.was_never_sent(user, acked, claimed, seen_ms);
         let lost = &mut self.leader.sessions.lost_cursors;
-        let is_lost = lost.remove(&(user, attach.device)) == Some(claimed) || is_new;
+        let is_lost = noted == Some(claimed) || is_new;
         if is_lost && lost.len() < MAX_LOST_CURSORS {
             lost.insert((user, attach.device), claimed);
         }
@@ -340,12 +342,10 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     /// Whether a device claims an event of this term, although it has had no session in it. The device then has another
-    /// event with that number, from before a standalone node was put back from a disk snapshot. Only an id that this
+    /// event with that number, from before the cluster was put back from a disk snapshot. Only an id that this
     /// shard has assigned shows its term without a clock, so the last few events of the claim are examined.
     fn was_never_sent(&self, user: UserId, acked: u64, claimed: u64, seen_ms: u64) -> bool {
-        if !self.state.replica.is_sole_voter()
-            || !(1..self.leader.earliest_seen_ms).contains(&seen_ms)
-        {
+        if !(1..self.leader.earliest_seen_ms).contains(&seen_ms) {
             return false;
         }
         let is_of_this_term = |inbox_seq| {
