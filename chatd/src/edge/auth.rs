@@ -206,9 +206,7 @@ impl Authenticator {
         // A time of issue in another unit would pass every revocation of the user's tokens.
         let issued_ms = (claims.issued_ms).filter(|ms| *ms <= now.unix_ms + RETRYABLE_SKEW_MS);
         let mut identity = identity(app, &name, claims.device, issued_ms, claims.expires_ms)?;
-        if claims.device.is_none() {
-            identity.token_digest = digest_of(token);
-        }
+        identity.token_digest = digest_of(token);
         Ok(identity)
     }
 

@@ -34,7 +34,7 @@ pub struct Identity {
     pub expires_ms: u64,
     /// The token's `iat` claim in ms since 1970, if it has one.
     pub issued_ms: Option<u64>,
-    /// A hash of the token. It is 0 if the token names its device, or if anybody can make such a token.
+    /// A hash of the token. It is 0 if anybody can make such a token.
     pub token_digest: u64,
 }
 

@@ -101,6 +101,12 @@ impl Session {
                 self.release_reads(now, out);
             }
             Waiting::Operation { id, .. } => self.refuse_send(req, Some(id), &refusal, out),
+            Waiting::Token => {
+                // The device has the token, whether or not it repeats its REAUTH.
+                self.reauth = None;
+                self.refused_unasked(now, &refusal);
+                self.refuse(req, refusal, out);
+            }
             Waiting::Change | Waiting::Other => self.refuse(req, refusal, out),
         }
         self.settle(now, pending, pending.least);
@@ -331,6 +337,7 @@ impl Session {
             | Waiting::Asked { .. }
             | Waiting::Operation { .. }
             | Waiting::Other => {}
+            Waiting::Token => self.extend_to_token(now),
         }
     }
 

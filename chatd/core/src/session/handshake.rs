@@ -186,17 +186,18 @@ impl Session {
         {
             return self.refuse(req, refusal, out);
         }
-        self.expires_at_ms = expiry(now, &new);
-        self.expiry_told = false;
+        self.expires_at_ms = self.expires_at_ms.min(expiry(now, &new));
         if let Some(identity) = self.identity.as_mut().map(|it| &mut it.identity) {
             identity.expires_ms = new.expires_ms;
             identity.issued_ms = new.issued_ms;
             identity.token_digest = new.token_digest;
         }
         let Some(account) = record.map(Box::new) else {
+            self.extend_to_token(now);
             return self.write(req, Body::Done(frame::Done {}), out);
         };
-        // The token counts already, so a shard that cannot write does not end the session.
+        // A revocation refuses only the tokens that are recorded. No other REAUTH may replace this one meanwhile.
+        self.reauth = Some(req);
         let mut ex = Exchange {
             session: self,
             now,
@@ -205,7 +206,15 @@ impl Session {
         };
         let origin = ex.origin();
         let to = ex.to_own_shard(Request::Account { origin, account });
-        ex.ask(Pending::new(0, Waiting::Other), to);
+        ex.ask(Pending::new(0, Waiting::Token), to);
+    }
+
+    /// Ends a REAUTH, and lets the session last until its token expires.
+    pub(super) fn extend_to_token(&mut self, now: Now) {
+        if let Some(identity) = &self.identity {
+            self.expires_at_ms = expiry(now, identity);
+        }
+        (self.reauth, self.expiry_told) = (None, false);
     }
 
     /// Records the user's token cutoff, and ends the session if its own token is older.

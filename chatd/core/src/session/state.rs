@@ -52,7 +52,7 @@ pub struct Session {
     /// When the token expires, on the monotonic clock.
     pub(super) expires_at_ms: u64,
     pub(super) expiry_told: bool,
-    /// The request number of a REAUTH whose token is being checked.
+    /// The request number of a REAUTH whose token is being checked or recorded.
     pub(super) reauth: Option<u32>,
     pub(super) rate_limiter: SessionRateLimiter,
     /// The length of the next frame.

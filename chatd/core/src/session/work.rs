@@ -160,6 +160,8 @@ pub(crate) enum Waiting {
         group: GroupId,
         follow: bool,
     },
+    /// The record of a REAUTH's token, which extends the session only once it is stored.
+    Token,
     Other,
 }
 

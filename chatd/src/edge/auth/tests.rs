@@ -126,7 +126,7 @@ fn code(result: Result<Identity, Rejection>) -> Code {
 }
 
 #[test]
-fn a_token_has_one_digest_whatever_its_signature_unless_it_names_its_device() {
+fn a_token_has_one_digest_whatever_its_signature_unless_anybody_can_make_it() {
     let signer = es256("a");
     let check = authenticator(set(&[&signer]), true);
     let digest = |token: &str| check.check(token, NOW).unwrap().token_digest;
@@ -135,7 +135,8 @@ fn a_token_has_one_digest_whatever_its_signature_unless_it_names_its_device() {
     assert_ne!(one, other, "ECDSA signs with a random number");
     assert_eq!(digest(&one), digest(&format!("Bearer {other}\n")));
     assert_ne!(digest(&one), digest(&with("iat")));
-    assert_eq!([digest(&with("device")), digest("dev:alice")], [0, 0]);
+    assert_ne!(digest(&with("device")), 0);
+    assert_eq!(digest("dev:alice"), 0);
 }
 
 #[test]

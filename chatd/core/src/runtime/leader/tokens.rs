@@ -15,7 +15,9 @@ use crate::rpc::session::Origin;
 use crate::runtime::proposals::queue::{MAX_QUEUED, Waiter};
 use crate::runtime::shared::Shared;
 use crate::schema::command::accounts::{Account, AccountChange};
-use crate::schema::rows::account::{Tokens, device_tokens_key, lists_token, revoked_tokens_key};
+use crate::schema::rows::account::{
+    Tokens, device_tokens_key, is_revoked, lists_token, revoked_tokens_key,
+};
 use crate::schema::rows::keys::Values as _;
 
 impl<S: ShardStore> Leading<'_, S> {
@@ -31,8 +33,7 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(());
         }
         if let Some(AccountChange::UseToken(used)) = account.change {
-            let revoked = revoked_tokens_key(UserId(account.user));
-            if lists_token(self.state.replica.store(), &revoked, used.token)? {
+            if is_revoked(self.state.replica.store(), UserId(account.user), used.token)? {
                 self.close(shared, origin.session, access::revoked_token(true));
                 return Ok(());
             }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use chat_proto::ids::{ConversationId, DeviceId, UserId};
+use chat_proto::limits::REVOKED_TOKENS;
 use prost::Message;
 
 use super::family::{DATUM, DATUM_VERSION, DEVICE_NAME, PROFILE_FIELDS, REVOKED_DEVICE, TOKENS};
@@ -80,6 +81,9 @@ pub struct RevokedDevice {
     /// When the device was revoked, in ms since 1970.
     #[prost(uint64, tag = "1")]
     pub revoked_ms: u64,
+    /// The device has revoked itself, and nobody else has since.
+    #[prost(bool, tag = "2")]
+    pub is_sign_out: bool,
 }
 
 /// What is stored of a token.
@@ -104,6 +108,18 @@ pub(crate) struct Tokens {
 pub(crate) fn lists_token(rows: &impl Values, key: &Key, token: Token) -> Result<bool, Unreadable> {
     let list = rows.load::<Tokens>(key)?;
     Ok(list.is_some_and(|it| it.all.contains(&token)))
+}
+
+/// Whether a token counts as revoked. A full list has dropped the tokens that expire first, so it stands for every token
+/// below its last one, and no revocation can be pushed out.
+pub(crate) fn is_revoked(
+    rows: &impl Values,
+    user: UserId,
+    token: Token,
+) -> Result<bool, Unreadable> {
+    let list: Tokens = rows.load(&revoked_tokens_key(user))?.unwrap_or_default();
+    let last = list.all.get(REVOKED_TOKENS - 1);
+    Ok(list.all.contains(&token) || last.is_some_and(|it| token < *it))
 }
 
 /// The last notification of a device that has failed. It is not in the subscription, which a dead token deletes.

@@ -142,7 +142,14 @@ pub(crate) fn revoke(
         changes.delete(tokens);
         changes.notice(Notice::TokensRevoked(user));
     }
-    if shard.has(&tombstone)? {
+    let new = RevokedDevice {
+        revoked_ms: shard.context.ts_ms,
+        is_sign_out: revoke.is_sign_out,
+    };
+    if let Some(old) = shard.load::<RevokedDevice>(&tombstone)? {
+        if old.is_sign_out && !new.is_sign_out {
+            changes.put(tombstone, &new);
+        }
         return Ok(());
     }
     if !revoke.even_unknown && !is_known {
@@ -152,25 +159,34 @@ pub(crate) fn revoke(
         );
     }
     forget_device(shard, user, device, changes)?;
-    if shard.context.rules.has_privacy() {
-        forget_oldest_revocations(shard, user, changes)?;
+    if !shard.context.rules.has_privacy() || make_room(shard, user, new, changes)? {
+        changes.put(tombstone, &new);
     }
-    let revoked_ms = shard.context.ts_ms;
-    changes.put(tombstone, &RevokedDevice { revoked_ms });
     Ok(())
 }
 
-/// Makes room for one more tombstone. Refusing the revocation instead would leave a stolen device in use.
-fn forget_oldest_revocations(shard: &View<'_>, user: UserId, changes: &mut Changes) -> Stepped<()> {
+/// Makes room for one more tombstone, and returns whether it has. Refusing the revocation instead would leave a stolen
+/// device in use. One token can sign out any number of devices, so a sign-out never displaces a revocation.
+fn make_room(
+    shard: &View<'_>,
+    user: UserId,
+    new: RevokedDevice,
+    changes: &mut Changes,
+) -> Stepped<bool> {
     // An older release may have stored more than the limit.
     let all = keys::all(user.key(), family::REVOKED_DEVICE, &[], 2 * REVOKED_DEVICES);
     let mut revoked = Vec::new();
     for (key, row) in shard.range(&all)? {
-        revoked.push((keys::decode::<RevokedDevice>(&key, &row)?.revoked_ms, key));
+        let old: RevokedDevice = keys::decode(&key, &row)?;
+        revoked.push((!old.is_sign_out, old.revoked_ms, key));
     }
     revoked.sort_unstable();
-    for (_, key) in revoked.into_iter().rev().skip(REVOKED_DEVICES - 1) {
+    revoked.truncate(revoked.len().saturating_sub(REVOKED_DEVICES - 1));
+    if new.is_sign_out && revoked.iter().any(|(is_revocation, ..)| *is_revocation) {
+        return Ok(false);
+    }
+    for (.., key) in revoked {
         changes.delete(key);
     }
-    Ok(())
+    Ok(true)
 }

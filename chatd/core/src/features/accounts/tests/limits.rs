@@ -65,24 +65,40 @@ fn old_deletions_of_account_data_are_forgotten_and_old_values_are_not() {
     assert_eq!(first[0].value, "value");
 }
 
+fn revoke(world: &mut World, device: u64, is_sign_out: bool) {
+    let revoke = RevokeDevice {
+        device,
+        even_unknown: true,
+        is_sign_out,
+        ..RevokeDevice::default()
+    };
+    change(world, AccountChange::RevokeDevice(revoke));
+}
+
 #[test]
-fn the_oldest_revocation_makes_room_for_a_new_one() {
+fn the_oldest_revocation_makes_room_for_a_new_one_but_not_for_a_sign_out() {
     let (mut world, limit) = (World::new(1), REVOKED_DEVICES as u64);
     for device in (1..=limit + 2).rev() {
-        let even_unknown = true;
-        change(
-            &mut world,
-            AccountChange::RevokeDevice(RevokeDevice {
-                device,
-                even_unknown,
-                ..RevokeDevice::default()
-            }),
-        );
+        revoke(&mut world, device, false);
     }
+    revoke(&mut world, 2 * limit, true);
     assert_eq!(
         stored(&world, family::REVOKED_DEVICE),
         Vec::from_iter(1..=limit)
     );
+}
+
+#[test]
+fn sign_outs_displace_only_each_other() {
+    let (mut world, limit) = (World::new(1), REVOKED_DEVICES as u64);
+    for (device, is_sign_out) in [(1, false), (2, true), (2, false)] {
+        revoke(&mut world, device, is_sign_out);
+    }
+    for device in 3..=limit + 2 {
+        revoke(&mut world, device, true);
+    }
+    let kept = [1, 2].into_iter().chain(5..=limit + 2);
+    assert_eq!(stored(&world, family::REVOKED_DEVICE), Vec::from_iter(kept));
 }
 
 #[test]

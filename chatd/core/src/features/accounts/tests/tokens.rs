@@ -5,7 +5,7 @@ use chat_proto::{
     error::Code,
     frame::{self, Body},
     ids::SessionId,
-    limits::{DEVICE_TOKENS, FORMER_DEVICES},
+    limits::{DEVICE_TOKENS, FORMER_DEVICES, REVOKED_TOKENS},
 };
 
 use super::revoke;
@@ -161,4 +161,50 @@ fn the_token_of_a_session_that_began_on_a_full_disk_is_recorded_later() {
     node.run(3_000);
     ask(&mut node, laptop, revoke(2)).unwrap();
     assert_eq!(try_token(&mut node, 3, 3), Some(Code::BadToken));
+}
+
+#[test]
+fn a_token_that_reauth_cannot_record_extends_no_session_and_is_recorded_later() {
+    let mut node = Node::new(4, 1);
+    let laptop = connect(&mut node, "default/ann=1", 1);
+    let phone = connect(&mut node, "default/ann!20000=2", 2);
+    node.host.step(node.now, ToHost::DiskFull(true));
+    assert_eq!(ask(&mut node, phone, reauth(3)), Err(Code::DiskFull));
+    node.host.step(node.now, ToHost::DiskFull(false));
+    node.run(21_000);
+    assert_eq!(node.closed(phone), Some(Code::TokenExpired));
+    ask(&mut node, laptop, revoke(2)).unwrap();
+    assert_eq!(try_token(&mut node, 3, 3), Some(Code::BadToken));
+}
+
+#[test]
+fn a_repeated_reauth_extends_the_session_once_its_token_is_recorded() {
+    let mut node = Node::new(4, 1);
+    let phone = connect(&mut node, "default/ann!5000=2", 2);
+    node.host.step(node.now, ToHost::DiskFull(true));
+    ask(&mut node, phone, reauth(3)).unwrap_err();
+    node.host.step(node.now, ToHost::DiskFull(false));
+    ask(&mut node, phone, reauth(3)).unwrap();
+    node.run(6_000);
+    assert_eq!(node.closed(phone), None);
+}
+
+#[test]
+fn later_revocations_do_not_push_a_token_out_before_it_expires() {
+    let mut node = Node::new(4, 1);
+    let laptop = connect(&mut node, "default/ann=1", 1);
+    let attempt = |node: &mut Node, expires_ms: usize, device: usize| {
+        // A user can open ten sessions per second.
+        node.run(100);
+        let token = format!("default/ann!{expires_ms}=7");
+        let session = connect(node, &token, device as u64);
+        node.closed(session)
+    };
+    let hour_ms = 3_600_000;
+    for device in 2..=2 + REVOKED_TOKENS {
+        assert_eq!(attempt(&mut node, hour_ms + device, device), None);
+        ask(&mut node, laptop, revoke(device as u64)).unwrap();
+    }
+    assert_eq!(attempt(&mut node, hour_ms + 2, 1_000), Some(Code::BadToken));
+    assert_eq!(attempt(&mut node, 2 * hour_ms, 1_000), None);
 }
