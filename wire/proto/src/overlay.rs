@@ -1,9 +1,12 @@
-//! The forms in which a deleted message and a removed reaction are shown.
+//! The forms in which a deleted or replaced message and a removed reaction are shown.
 
 use crate::frame::{self, content};
 
 /// The text that stands for a deleted message, for clients that do not know `deleted`.
 const PLACEHOLDER: &str = "This message was deleted.";
+
+/// The text that stands for a message whose edit the reader may not have.
+const REPLACED: &str = "This message was edited, and is not available.";
 
 /// The 32-bit FNV-1a hash of a reaction.
 #[must_use]
@@ -16,6 +19,13 @@ pub fn reaction_digest(emoji: &str) -> u32 {
 #[must_use]
 pub fn withdrawn_reaction(emoji: &str) -> String {
     format!("removed:{}", reaction_digest(emoji))
+}
+
+/// The content of a message whose edit the reader may not have.
+#[must_use]
+pub fn replaced_content() -> frame::Content {
+    let text = REPLACED.to_owned();
+    content::Kind::System(frame::SystemText { text }).into()
 }
 
 /// What remains of a message after its deletion. A reply stays in its thread.

@@ -20,7 +20,7 @@ use crate::schema::rows::channel::{Index, index_key};
 use crate::schema::rows::erasure::{self, Erased};
 use crate::schema::rows::family;
 use crate::schema::rows::group::{Group, load_join_id};
-use crate::schema::rows::keys::{self, Avatar, Conversation, Profile, Values};
+use crate::schema::rows::keys::{self, Avatar, Conversation, NameOrigin, Profile, Values};
 use crate::schema::rows::log::{Log, Target};
 use crate::schema::rows::moderation::{DeletedGroup, deleted_key};
 use crate::schema::rows::progress::progress;
@@ -184,24 +184,30 @@ impl<V: Values> Masks<'_, V> {
         let Ok(mut change) = frame::GroupChange::decode(old.content.clone()) else {
             return Ok(None);
         };
-        let mut has_changed = false;
+        let (mut has_changed, mut hides_cut_name) = (false, false);
         for member in &mut change.members {
-            if self.hides(UserId(member.user), msg_id.0)? {
+            let erased = self.erased(UserId(member.user))?;
+            if erased.hides(msg_id.0) {
                 member.name.clear();
                 has_changed = true;
             }
+            hides_cut_name |=
+                erased.hides_group_name(msg_id.0) && may_be_cut(change.name.as_bytes());
         }
         // The event names no app, and an earlier rewrite may have cleared the member's name, so the
         // halves of the group's name cannot be compared with it.
         if has_changed
             && change.mls.is_some()
             && change.members.len() <= 2
-            && change.name.contains(NAME_SEPARATOR)
+            && (change.name.contains(NAME_SEPARATOR) || hides_cut_name)
             && self.has_privacy()?
         {
             change.name.clear();
         }
-        if !change.name.is_empty() && msg_id.0 <= self.load_deleted(group)?.names_through {
+        if !change.name.is_empty()
+            && (self.erased(sender)?.hides_group_name(msg_id.0)
+                || msg_id.0 <= self.load_deleted(group)?.names_through)
+        {
             change.name.clear();
             has_changed = true;
         }
@@ -225,12 +231,10 @@ impl<V: Values> Masks<'_, V> {
         since_id: i64,
     ) -> Result<(), Unreadable> {
         let (app, text) = (String::from_utf8_lossy(app), String::from_utf8_lossy(name));
-        // Clients cut the name at a character, which has up to four bytes.
-        let may_be_cut = name.len() + 4 > MAX_NAME_BYTES;
         let mut is_hidden = false;
         for (at, separator) in text.match_indices(NAME_SEPARATOR) {
             let users = [&text[..at], &text[at + separator.len()..]].map(|it| UserId::of(&app, it));
-            if may_be_cut || users.contains(&member) {
+            if may_be_cut(name) || users.contains(&member) {
                 is_hidden |= self.hides(users[0], since_id)? || self.hides(users[1], since_id)?;
             }
         }
@@ -240,8 +244,23 @@ impl<V: Values> Masks<'_, V> {
         Ok(())
     }
 
+    /// Removes a group's name that was erased with the messages of a user.
+    pub(crate) fn group_name(
+        &self,
+        name: &mut Bytes,
+        origin: &mut Option<NameOrigin>,
+    ) -> Result<(), Unreadable> {
+        let Some(it) = *origin else { return Ok(()) };
+        for user in [it.set_by, it.peer].into_iter().filter(|it| *it != 0) {
+            if self.erased(UserId(user))?.hides_group_name(it.set_id) {
+                (*name, *origin) = (Bytes::new(), None);
+            }
+        }
+        Ok(())
+    }
+
     /// Removes a picture that was erased with the messages of its user.
-    pub(crate) fn avatar(&self, avatar: &mut Option<Avatar>) -> Result<(), Unreadable> {
+    fn avatar(&self, avatar: &mut Option<Avatar>) -> Result<(), Unreadable> {
         if let Some(it) = avatar
             && self.hides(UserId(it.set_by), it.set_id)?
         {
@@ -255,6 +274,7 @@ impl<V: Values> Masks<'_, V> {
         if row.is_encrypted() {
             self.encrypted_name(&row.app, UserId(row.creator), &mut row.name, row.named_id)?;
         }
+        self.group_name(&mut row.name, &mut row.name_origin)?;
         self.avatar(&mut row.avatar)
     }
 
@@ -274,8 +294,19 @@ impl<V: Values> Masks<'_, V> {
         {
             self.encrypted_name(&owner.app, UserId(owner.user), &mut row.name, row.since_id)?;
         }
+        self.group_name(&mut row.name, &mut row.name_origin)?;
         self.avatar(&mut row.avatar)
     }
+}
+
+/// Whether a name may be one that clients give to an encrypted one-to-one conversation.
+pub(crate) fn may_name_users(name: &str) -> bool {
+    name.contains(NAME_SEPARATOR) || may_be_cut(name.as_bytes())
+}
+
+/// Clients cut such a name at a character, which has up to four bytes.
+const fn may_be_cut(name: &[u8]) -> bool {
+    name.len() + 4 > MAX_NAME_BYTES
 }
 
 /// The operation without its kind, if it is a reaction. Clients ignore such an operation.

@@ -5,7 +5,7 @@ use chat_proto::{
     event::{Event, Kind},
     frame::{self, event::What, operation},
     ids::{MsgId, UserId},
-    overlay::placeholder,
+    overlay::{placeholder, replaced_content},
 };
 use prost::Message;
 
@@ -104,7 +104,10 @@ fn message(
     if overlay.is_withdrawn() {
         message = placeholder(&message);
     } else {
-        if overlay.edit_seq != 0 {
+        if overlay.lacks_text {
+            (message.content, message.mentions) = (Some(replaced_content()), Vec::new());
+            shown.edited_ms = MsgId(overlay.edit_id).unix_ms();
+        } else if overlay.edit_seq != 0 {
             let is_beside_log = matches!(log, Log::Group(_)) && rows.has(&target.edit_key())?;
             let key = if is_beside_log {
                 target.edit_key()

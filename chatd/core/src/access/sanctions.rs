@@ -111,12 +111,15 @@ pub(super) fn check_not_muted(
     )?)
 }
 
-/// Removes the name and the reason if the user was erased since. Returns false if that has ended the sanction, as
-/// an erasure before feature level 7 does.
+/// Removes the name and the reason if the user was erased since, and the reason with the messages of its author. Returns
+/// false if the user's erasure has ended the sanction, as one before feature level 7 does.
 pub(crate) fn mask(
     masks: &Masks<'_, impl Values>,
     row: &mut GroupSanction,
 ) -> Result<bool, Unreadable> {
+    if row.author != 0 && masks.erased(UserId(row.author))?.texts_erasure > row.author_erasure {
+        row.sanction.reason.clear();
+    }
     let erased = masks.erased(UserId(row.sanction.user))?;
     let is_current = erased.erasure == row.erasure;
     if !is_current {

@@ -14,7 +14,7 @@
 //! | 4 | feature level 4 | edits and expiry need a purge round; a deletion reaches copies that outlive the original; nobody acts on a message that they never had; an erased name stays unused until it signs in; blocks apply to marks and encrypted groups; deleted account data, revoked devices and created groups are limited; push tokens have owners; queued events can be leased; members are reconciled after a data loss; flushes and merges write segments of format 2; deletions name their messages; last-seen times are stored; apps and groups have permissions; users can be banned, muted and reported; users and groups are listed; history can be imported; threads, pins and mentions have rows |
 //! | 5 | feature level 5 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
 //! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval; a member's waiting device may reset an encrypted group; a one-to-one conversation has a derived id; files end with their messages; a reported file frees its id and its quota; a user has at most 25 reactions to a message; a thread's mark reaches the inbox; an edit names all who have hidden its message; a client id may lack a time |
-//! | 7 | feature level 7 | a revoked device's tokens are refused; devices without a subscription or keys are evicted first; a removed member cannot join again; bans and mutes outlast an erasure; only the backend lifts its own, and changes a permission that it has reserved; a group that the backend manages gets no new owner; unset rights to create groups and channels follow `start_direct`; an erasure records its idempotency key and whether it found an account; a replaced hook keeps `fail_closed`; files are counted by reference, and their names are purged |
+//! | 7 | feature level 7 | a revoked device's tokens are refused; devices without a subscription or keys are evicted first; a removed member cannot join again; bans and mutes outlast an erasure; only the backend lifts its own, and changes a permission that it has reserved; a group that the backend manages gets no new owner; unset rights to create groups and channels follow `start_direct`; an erasure records its idempotency key and whether it found an account; a replaced hook keeps `fail_closed`; files are counted by reference, and their names are purged; an erasure with messages covers group names and the reasons of bans and mutes; an edit takes the replaced text from former members and blockers; operations follow any number of departures; sign-outs are forgotten before revocations |
 
 use super::level::Level;
 
@@ -158,6 +158,21 @@ impl Rules {
 
     /// An erasure records its idempotency key, and whether the name had an account.
     pub(crate) fn records_erasure_requests(self) -> bool {
+        self >= Self::Seven
+    }
+
+    /// An erasure with messages covers the names that the user gave to groups, and the reasons of bans and mutes.
+    pub(crate) fn erases_group_texts(self) -> bool {
+        self >= Self::Seven
+    }
+
+    /// An edit takes the replaced text from the former members and the blocker, who do not get the new one.
+    pub(crate) fn drops_replaced_texts(self) -> bool {
+        self >= Self::Seven
+    }
+
+    /// An operation reaches all former members, in several steps if there are many.
+    pub(crate) fn follows_all_departures(self) -> bool {
         self >= Self::Seven
     }
 

@@ -12,6 +12,7 @@ use crate::schema::rows::action::Verb;
 use crate::schema::rows::group::{self, Group};
 use crate::schema::rows::keys::{self, OutboxState, Values as _};
 use crate::schema::rows::queue::MAX_BATCH;
+use crate::shard::conversation::departures::MAX_DEPARTURES;
 use crate::shard::conversation::roster;
 
 /// The bytes of a body that take as long to write as one row.
@@ -136,6 +137,7 @@ impl<'a, S: ShardStore> Estimator<'a, S> {
             }
             Some(Effect::Operation(copy)) if copy.action.verb() != Verb::Hide => {
                 match copy.group() {
+                    _ if copy.continues_after.is_some() => MAX_DEPARTURES,
                     Some(group) if copy.former.is_empty() => self.roster(group),
                     _ => copy.former.len(),
                 }

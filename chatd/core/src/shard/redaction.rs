@@ -223,6 +223,9 @@ fn answer(masks: &Masks<'_, Source<'_>>, key: &Key, row: &mut Answered) -> Resul
         op.name.clear();
         row.digest = digests::FORGOTTEN;
     }
+    if let Some(op) = &mut row.op {
+        masks.group_name(&mut op.name, &mut op.name_origin)?;
+    }
     if let (Some(op), Some(group)) = (&mut row.op, group.filter(Group::is_encrypted)) {
         masks.encrypted_name(&group.app, UserId(group.creator), &mut op.name, row.msg_id)?;
     }

@@ -243,12 +243,12 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
             let seen = Target::new(Log::Group(self.group), self.group.into(), seen);
             mentions = mentions::read::unread(self.store, &seen, self.user)?;
         }
-        let mut avatar = self.row.avatar.clone();
-        masks::of(self.store).avatar(&mut avatar)?;
+        let mut row = self.row.clone();
+        masks::of(self.store).group(&mut row)?;
         Ok(frame::Conversation {
-            avatar_url: keys::Avatar::url_of(avatar.as_ref()),
+            avatar_url: keys::Avatar::url_of(row.avatar.as_ref()),
             conversation: self.group.0,
-            name: String::from_utf8_lossy(&self.row.name).into_owned(),
+            name: String::from_utf8_lossy(&row.name).into_owned(),
             last_event: last_event.map(Box::new),
             unread,
             mentions,

@@ -96,6 +96,9 @@ fn close(shard: &View<'_>, erasure: &Erasure, changes: &mut Changes) -> Stepped<
         erasures: old.erasures + u32::from(shard.context.rules.has_self_join_and_direct_groups()),
         ..old
     };
+    if erasure.messages && shard.context.rules.erases_group_texts() {
+        new.texts_erasure = erasure.id;
+    }
     if shard.context.rules.keeps_sanctions_of_erased_users() {
         new.keeps_sanctions_from.get_or_insert(old.erasure);
         moderation::apply::sanctions::keep(shard, user, &mut new, changes)?;

@@ -29,7 +29,7 @@ use prost::Message as _;
 
 use self::rules::{GroupRequest, Plan};
 use self::shards::{count, shards_of, store_shards};
-use crate::access::{Home, digests, hook};
+use crate::access::{Home, digests, hook, masks};
 use crate::features::{mls, moderation};
 use crate::schema::command::groups::{GroupChanged, GroupMessage, GroupOp, imported_id_of};
 use crate::schema::command::outbox::Effect;
@@ -46,7 +46,7 @@ use crate::shard::effects::Answer;
 use crate::shard::message_id;
 use crate::shard::outbox::Outboxes;
 
-/// Encoded bytes of the members and the picture in one outbox entry, at most.
+/// Encoded bytes of the members, the picture and the origin of the name in one outbox entry, at most.
 const NAMED_BYTES: usize = 3072;
 /// Members that one outbox entry removes at most: 9 bytes each.
 const LEFT_MEMBERS: usize = 64;
@@ -71,7 +71,10 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
         previous: None,
         dedup_before_ms: home.dedup_before_ms(),
     };
-    if let Some(first) = attempt.first_answer(shard)? {
+    if let Some(mut first) = attempt.first_answer(shard)? {
+        if let Some(answer) = &mut first.op {
+            masks::of(shard).group_name(&mut answer.name, &mut answer.name_origin)?;
+        }
         let mut row = home.into_row();
         let mut state = state(shard, &first, true, &row, changes)?;
         // These fields are current, and the actor may have left since the first answer.
@@ -137,14 +140,8 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
             !mls::apply::commit::apply(&operation, op.mls.as_ref(), &mut plan.row, changes)?;
     }
     if let Some((target, change)) = op.members.first().zip(op.sanction.as_ref()) {
-        moderation::apply::sanctions::in_group(
-            shard,
-            &mut plan.row,
-            target,
-            change,
-            op.by_server,
-            changes,
-        )?;
+        let (row, author) = (&mut plan.row, (!op.by_server).then_some(actor));
+        moderation::apply::sanctions::in_group(shard, row, target, change, author, changes)?;
     }
     if op.bars_join {
         moderation::apply::removals::bar_join(shard, op, &mut plan.row, changes)?;
@@ -178,6 +175,9 @@ fn apply(
             None => next(shard, &mut head, None, 0, changes)?,
         };
         data::set_avatar(op, msg_id, &mut plan.row);
+        if shard.context.rules.erases_group_texts() {
+            data::set_name_origin(op, msg_id, &mut plan.row);
+        }
         shards::follow_map(shard, &mut plan.row, changes)?;
         let before = shards_of(&plan.row)?;
         let after = count(shard, &before, &mut plan)?;
@@ -253,6 +253,7 @@ fn apply(
         members: plan.row.members,
         role: plan.role,
         epoch: plan.row.epoch,
+        name_origin: plan.row.name_origin,
     };
     let answered = attempt.record(shard, head.seq, msg_id, Some(answer), changes)?;
     state(shard, &answered, false, &plan.row, changes)
@@ -337,6 +338,7 @@ fn tell(
             event,
             app: found.op.app.clone(),
             name: name.clone(),
+            name_origin: plan.row.name_origin,
             joined,
             left,
             group: found.group.0,
@@ -354,6 +356,7 @@ fn tell(
                 event: Some(event.clone()),
                 app: found.op.app.clone(),
                 name: name.clone(),
+                name_origin: plan.row.name_origin,
                 group: found.group.0,
                 channel: true,
                 earlier_before_id,
@@ -372,8 +375,9 @@ fn tell(
         }
         let mut push =
             |effect, body| outboxes.push(shard.context.shard, destination, effect, body, changes);
-        let avatar_bytes = plan.row.avatar.as_ref().map_or(0, Avatar::encoded_len);
-        let mut joined = in_parts(joined, NAMED_BYTES - avatar_bytes);
+        let other_bytes = plan.row.avatar.as_ref().map_or(0, Avatar::encoded_len)
+            + plan.row.name_origin.map_or(0, |it| it.encoded_len());
+        let mut joined = in_parts(joined, NAMED_BYTES - other_bytes);
         let last = joined.pop().unwrap_or_default();
         for more in joined {
             push(part(None, more, Vec::new()), None)?;

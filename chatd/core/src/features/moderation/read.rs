@@ -9,7 +9,7 @@ use chat_proto::{
     limits::EVENT_BATCH_BYTES,
     limits::{MESSAGE_FILES, NAMED_FILES},
     media::Address,
-    overlay::placeholder,
+    overlay::{placeholder, replaced_content},
 };
 use prost::Message as _;
 
@@ -246,7 +246,8 @@ fn find_report(rows: &impl ReadRows, new: &Report) -> Result<Option<ShownReport>
 fn extend_evidence(stored: ShownReport, new: &frame::Content) -> Option<Evidence> {
     let (content, mut later) = (Some(stored.content?), stored.later);
     let deleted = placeholder(&frame::Message::default()).content;
-    let mut known = content.iter().chain(&later).chain(&deleted);
+    let placeholders = [deleted, Some(replaced_content())];
+    let mut known = (content.iter().chain(&later)).chain(placeholders.iter().flatten());
     if known.any(|it| it == new) {
         return None;
     }

@@ -7,6 +7,7 @@
 
 mod copies;
 mod direct;
+mod former;
 mod home;
 mod overlay;
 mod own;
@@ -31,6 +32,7 @@ use crate::shard::effects::Answer;
 use crate::shard::{message_id, purge};
 
 pub(crate) use copies::{to_author, to_members};
+pub(crate) use former::send_rest;
 
 /// The numbers that a committed operation was given.
 #[derive(Clone, Copy, Debug)]

@@ -117,9 +117,9 @@ fn a_former_member_gets_the_deletions_of_its_messages_and_nothing_else() {
     let late = ann.say(node, group, "late");
     let before = node.events(bob.session).len();
     for (target, op) in [
-        (kept, Op::Edit("x")),
         (kept, Op::React("x")),
         (late, Op::Delete),
+        (rude, Op::Edit("x")),
         (rude, Op::Delete),
     ] {
         ann.operate(node, group, target, op).unwrap();

@@ -59,6 +59,9 @@ fn apply_effect(
             hidings::record(shard, GroupId(copy.conversation), user, msg_id, changes)
         }
         Some(Effect::Operation(copy)) => {
+            if let Some(last) = &copy.continues_after {
+                return operations::apply::send_rest(shard, copy, last, changes);
+            }
             let members = match &copy.former[..] {
                 [] => read_members(shard, GroupId(copy.conversation))?,
                 former => former.iter().copied().map(UserId).collect(),

@@ -11,7 +11,7 @@ use super::sanction::SanctionChange;
 use super::veto::Veto;
 use crate::base::level::Feature;
 use crate::schema::rows::group::GroupHead;
-use crate::schema::rows::keys::Avatar;
+use crate::schema::rows::keys::{Avatar, NameOrigin};
 
 /// The command that creates or changes a group. Creation is an operation on the group that
 /// `GroupId::of(actor, op_id)` names.
@@ -162,6 +162,9 @@ pub struct GroupChanged {
     /// The picture from now on, unless the group is a channel.
     #[prost(message, optional, boxed, tag = "80")]
     pub avatar: Option<Box<Avatar>>,
+    /// The origin of the name.
+    #[prost(message, optional, tag = "100")]
+    pub name_origin: Option<NameOrigin>,
 }
 
 /// What makes the `joined` of a [`GroupChanged`] a complete list of members.

@@ -117,6 +117,24 @@ pub struct OperationCopy {
     /// The server API deletes a direct message, whichever of the two users has written it.
     #[prost(bool, tag = "81")]
     pub is_of_either_user: bool,
+    /// The copy of an edit has no body, and takes the replaced text from the `former` members. Only feature level 7 writes it.
+    #[prost(bool, tag = "100")]
+    pub drops_text: bool,
+    /// If present, the copy goes from the group's home to itself, which passes it to the former members that follow this
+    /// row. Only feature level 7 writes it.
+    #[prost(message, optional, boxed, tag = "101")]
+    pub continues_after: Option<Box<FormerRow>>,
+}
+
+/// The key of a group's row that names a former member.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct FormerRow {
+    /// The row's family.
+    #[prost(uint32, tag = "1")]
+    pub family: u32,
+    /// The row's sub-key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub sub: Bytes,
 }
 
 impl OperationCopy {
@@ -131,6 +149,8 @@ impl OperationCopy {
             is_unchecked: false,
             hidden_by: Vec::new(),
             is_of_either_user: false,
+            drops_text: false,
+            continues_after: None,
         }
     }
 

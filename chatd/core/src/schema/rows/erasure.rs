@@ -82,6 +82,9 @@ pub struct Erased {
     /// The same for the mute in the app.
     #[prost(message, optional, tag = "14")]
     pub mute: Option<Term>,
+    /// The id of the latest erasure with messages since feature level 7, which also covers the user's texts in groups, or 0.
+    #[prost(uint64, tag = "15")]
+    pub texts_erasure: u64,
 }
 
 /// What an erasure leaves of a ban or a mute in the app. Times are in ms since 1970.
@@ -194,6 +197,11 @@ impl Erased {
     /// Whether the user's message with this id is hidden, or the name that was stored then.
     pub(crate) const fn hides(&self, msg_id: i64) -> bool {
         self.closes_messages || self.messages_through > 0 && msg_id <= self.messages_through
+    }
+
+    /// Whether the name that a group got from the user, with the change of this id, is hidden.
+    pub(crate) const fn hides_group_name(&self, msg_id: i64) -> bool {
+        self.texts_erasure != 0 && self.hides(msg_id)
     }
 }
 /// The sub-key of [`State`] in the settings family.

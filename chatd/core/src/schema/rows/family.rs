@@ -46,11 +46,11 @@ families! {
     3 MARK: User, None, Never, [WithInbox, Keeps("the id and the marks, in the inboxes of peers")], Omitted, WithOwner;
     /// `version u64`. The conversation and the user of the mark that this version changed.
     4 MARK_VERSION: User, None, Never, [WithInbox, Keeps("the id, in the inboxes of peers")], Internal, WithOwner;
-    /// `conversation u64`. The name, whether a group is encrypted, since_id and a group's avatar.
+    /// `conversation u64`. The name, whether a group is encrypted, since_id, and a group's avatar and name_origin.
     5 CONVERSATION: User, None, Never, [WithInbox, Masked(Mask::Name(0)), Keeps("the id, and the name unless the messages are erased too")], As("group"), WithOwner;
     /// No sub-key. display_name, avatar_url, custom and version.
     6 PROFILE_FIELDS: User, Some(Accounts), Never, [WithInbox], As("profile"), WithOwner;
-    /// `device u64`. revoked_ms.
+    /// `device u64`. revoked_ms and is_sign_out.
     7 REVOKED_DEVICE: User, Some(Accounts), Never, [WithInbox], Omitted, WithOwner;
     /// `device u64`. The device, its push subscription and since_ms.
     8 PUSH: User, Some(Push), Never, [WithInbox], Omitted, WithOwner;
@@ -103,7 +103,7 @@ families! {
     /// replies, and a conversation has one with the root of each reply.
     44 THREAD_INDEX: UserOrGroup, Some(Threads), WithRun, [WithInbox, Keeps("the ids of messages")], Internal, WithOwner;
     /// `conversation u64 · msg_id u64`. as_of_seq, edit_seq, edit_id, deleted, hidden, blocked, counted_at,
-    /// dropped_edit_id and a count for each emoji.
+    /// dropped_edit_id, lacks_text and a count for each emoji.
     48 OVERLAY: UserOrGroup, Some(Edits), WithRun, [WithInbox, Masked(Mask::Counts), Keeps("the counts of a message with over 1,000 reactions")], As("event"), WithOwner;
     /// `conversation u64 · msg_id u64 · user u64`. That user's emoji and latest erasure, and digests of the
     /// texts that the backend has removed.
@@ -130,11 +130,11 @@ families! {
     /// `0 u64 · msg_id u64 · conversation u64` of a direct thread's root. No value. Each reply writes it again.
     58 DIRECT_THREAD: User, Some(Lookups), WithRun, [WithInbox, Keeps("the id, in the inboxes of peers")], Internal, WithOwner;
     /// `sender u64 · client id`. The first answer: seq, msg_id and digest, and for a group change also
-    /// name, members, role and epoch. It has the log position if the id was admitted below an id floor that
+    /// name, name_origin, members, role and epoch. It has the log position if the id was admitted below an id floor that
     /// lies in the future.
     64 DEDUP: UserOrGroup, None, WithId, [WithInbox, Masked(Mask::Digest), Keeps("the id, at receivers and groups")], Internal, WithOwner;
     /// No sub-key. group, app, name, creator, created_ms, epoch, members, owners, shards, dedup_before_ms,
-    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through, avatar, knows_former_members, doublings, is_direct, reserved and removals.
+    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through, avatar, knows_former_members, doublings, is_direct, reserved, removals and name_origin.
     96 GROUP: Group, None, Never, [Masked(Mask::GroupName), Keeps("the id of its creator, and a name that users chose")], Omitted, WithOwner;
     /// `member's inbox key u64`. user, name, role, joined_seq, joined_id and sees_earlier.
     97 MEMBER: Group, None, Never, [WithMembership], Omitted, WithOwner;
@@ -152,8 +152,8 @@ families! {
     /// `user u64` of anyone who has left the group, for deletions of messages that have expired here.
     /// From level 5, the first and the last id of each of up to 16 ended memberships.
     103 FORMER_MEMBER: Group, Some(Privacy), Never, [Keeps("the id")], Internal, WithOwner;
-    /// `user u64`, then `00` for a mute or `01` for a ban. The name, the reason, since_ms, until_ms, by_server, and the
-    /// user's latest erasure before it.
+    /// `user u64`, then `00` for a mute or `01` for a ban. The name, the reason, since_ms, until_ms, by_server, the
+    /// author, and the latest erasures of both before it.
     104 SANCTION: Group, Some(Moderation), Never, [Masked(Mask::Sanction), Keeps("the id and the times, which still hold")], Omitted, WithOwner;
     /// No sub-key. external_id, custom, and a digest of the members with whom the group was created.
     105 GROUP_DATA: Group, Some(Directory), Never, [Keeps("what the backend has set")], Omitted, WithOwner;

@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::division::descendants;
 use super::family::{FORMER_MEMBER, GROUP, GROUP_HEAD, GROUP_LOG, MEMBER, ROSTER};
-use super::keys::{Avatar, SHARD, Values, two};
+use super::keys::{Avatar, NameOrigin, SHARD, Values, two};
 use super::permissions::{DEFAULTS, apply_change};
 use crate::replication::placement::map::ShardMap;
 use crate::replication::store::{Key, ReadRows, Unreadable};
@@ -125,6 +125,9 @@ pub struct Group {
     /// The number of rows of removals.
     #[prost(uint32, tag = "101")]
     pub removals: u32,
+    /// The origin of the name.
+    #[prost(message, optional, tag = "102")]
+    pub name_origin: Option<NameOrigin>,
 }
 
 /// The row that says that a user has left a group at some time.

@@ -14,8 +14,8 @@ use super::family::{
 use crate::replication::store::{Direction, Key, Range, ReadRows, Row, Unreadable};
 
 pub use values::{
-    Answered, Avatar, Conversation, Device, Head, Incarnation, Last, OpAnswer, OutboxState,
-    Profile, Source, UnusedIds,
+    Answered, Avatar, Conversation, Device, Head, Incarnation, Last, NameOrigin, OpAnswer,
+    OutboxState, Profile, Source, UnusedIds,
 };
 
 /// The inbox key of the shard's own rows.

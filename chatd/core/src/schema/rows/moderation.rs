@@ -19,6 +19,12 @@ pub(crate) struct GroupSanction {
     /// The backend has set it. It is false before feature level 7.
     #[prost(bool, tag = "3")]
     pub(crate) by_server: bool,
+    /// The user who has written the reason. It is 0 for the backend, and before feature level 7.
+    #[prost(fixed64, tag = "4")]
+    pub(crate) author: u64,
+    /// The id of the author's latest erasure at that time.
+    #[prost(uint64, tag = "5")]
+    pub(crate) author_erasure: u64,
 }
 
 /// The removal of a member by somebody else. It means nothing while the user is a member again.

@@ -37,10 +37,13 @@ pub(crate) struct Overlay {
     /// One more than the shard's `closings` when erased users were last taken out of `reactions`, or 0.
     #[prost(uint64, tag = "8")]
     pub(crate) counted_at: u64,
-    /// The id of the newest edit if a block kept it out of the inbox, or 0. The owner keeps the earlier
-    /// text, but queues and digests do not.
+    /// The id of the newest edit if a block kept it out of the inbox, or 0. Before feature level 7, the owner
+    /// keeps the earlier text, but queues and digests do not.
     #[prost(int64, tag = "9")]
     pub(crate) dropped_edit_id: i64,
+    /// The inbox has not got the edit `edit_id`, and so has no current text of the message.
+    #[prost(bool, tag = "10")]
+    pub(crate) lacks_text: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -81,7 +84,7 @@ impl Overlay {
     }
 
     /// Whether the stored overlay may stand for an edit. Before feature level 4, a group's home recorded
-    /// only that there was some operation. A dropped edit does not count, so rewrites keep the blocker's text.
+    /// only that there was some operation. An edit that was dropped before level 7 does not count, so rewrites keep the blocker's text.
     pub(crate) const fn is_edited(&self) -> bool {
         let is_from_old_home = self.as_of_seq == 0 && !self.blocked && self.dropped_edit_id == 0;
         self.edit_id != 0 || self.edit_seq != 0 || is_from_old_home
@@ -112,6 +115,6 @@ impl Overlay {
 
     /// Whether the edit with this number is the message's current text.
     pub(crate) const fn shows_edit(&self, seq: u64) -> bool {
-        self.edit_seq == seq && !self.is_withdrawn()
+        self.edit_seq == seq && !self.is_withdrawn() && !self.lacks_text
     }
 }

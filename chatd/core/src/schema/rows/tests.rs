@@ -64,10 +64,10 @@ fn table() -> String {
         };
         let erasure = family.erasure.iter().map(|erasure| match erasure {
             Erasure::NotPersonal => "not personal".into(),
-            Erasure::WithInbox | Erasure::BesideInbox => "deleted with the inbox".into(),
+            Erasure::WithInbox | Erasure::BesideInbox => "deleted".into(),
             Erasure::WithMembership => "deleted with the membership".into(),
             Erasure::Drained => "drained".into(),
-            Erasure::Masked(_) => "masked, then purged".into(),
+            Erasure::Masked(_) => "masked".into(),
             Erasure::Keeps(what) => format!("keeps {what}"),
         });
         let erasure = erasure.collect::<Vec<String>>().join("; ");
@@ -77,7 +77,7 @@ fn table() -> String {
             Export::Omitted => "omitted".into(),
         };
         let division = match family.division {
-            Division::WithOwner => "with its owner".into(),
+            Division::WithOwner => "owner's".into(),
             Division::ByKey(offset) => format!("by the key at byte {offset}"),
             Division::ById(offset) => format!("by the id at byte {offset}"),
             Division::WithMessage => "with its message".into(),

@@ -1,4 +1,4 @@
-//! Records who has left a group, so that a deletion also reaches former members who hold the message.
+//! Records who has left a group, so that deletions and edits also reach former members who hold the message.
 //!
 //! A departure's row expires with its run, and so outlives the home's copy of every message from before
 //! it. Other shards may keep a message for longer, so a second row for each former member never expires.
@@ -15,7 +15,7 @@ use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 
-/// The most departures after a message that its deletion follows.
+/// The most rows of a list of former members that one command reads.
 pub(crate) const MAX_DEPARTURES: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -74,27 +74,60 @@ fn rows_since(shard: &View<'_>, group: GroupId, group_seq: u64) -> Stepped<Vec<(
     })
 }
 
-/// The users who have left since the event `group_seq`. Some may have returned.
-pub(crate) fn read_since(
-    shard: &View<'_>,
-    group: GroupId,
-    group_seq: u64,
-) -> Stepped<BTreeSet<UserId>> {
-    let rows = rows_since(shard, group, group_seq)?;
-    Ok(rows.iter().map(|(key, _)| UserId(key.number(8))).collect())
+/// The former members that one command has read. Some may have returned.
+#[derive(Default)]
+pub(crate) struct Former {
+    pub(crate) users: BTreeSet<UserId>,
+    /// The last row of each list that may go on.
+    pub(crate) unfinished: Vec<Key>,
 }
 
-/// The users who have left at any time. Some may have returned.
-pub(crate) fn read_all(shard: &View<'_>, group: GroupId) -> Stepped<BTreeSet<UserId>> {
-    let mut users = read_since(shard, group, 0)?;
-    let former = shard.range(&keys::all(
-        group.key(),
-        family::FORMER_MEMBER,
-        &[],
-        MAX_DEPARTURES,
-    ))?;
-    users.extend(former.iter().map(|(key, _)| UserId(key.number(0))));
-    Ok(users)
+impl Former {
+    /// The users who have left since the event `group_seq`.
+    pub(crate) fn since(shard: &View<'_>, group: GroupId, group_seq: u64) -> Stepped<Self> {
+        let from = key(group, group_seq, UserId(0));
+        Self::default().and(shard, group, from, MAX_DEPARTURES)
+    }
+
+    /// The users who have left at any time.
+    pub(crate) fn all(shard: &View<'_>, group: GroupId) -> Stepped<Self> {
+        let from = Key::first(group.key().0, family::FORMER_MEMBER);
+        Self::since(shard, group, 0)?.and(shard, group, from, MAX_DEPARTURES)
+    }
+
+    /// The users who follow a row of `unfinished`.
+    pub(crate) fn after(shard: &View<'_>, group: GroupId, last: &Key) -> Stepped<Self> {
+        Self::default().and(shard, group, keys::behind(last), MAX_DEPARTURES)
+    }
+
+    /// Adds those who have a mark in the group. Nothing else is left of a departure from before feature level 4 once
+    /// its row has expired.
+    pub(crate) fn and_marks(self, shard: &View<'_>, row: &group::Group) -> Stepped<Self> {
+        let group = GroupId(row.group);
+        let from = Key::first(group.key().0, family::MEMBER_MARK);
+        self.and(shard, group, from, MAX_DEPARTURES + row.members as usize)
+    }
+
+    fn and(mut self, shard: &View<'_>, group: GroupId, from: Key, limit: usize) -> Stepped<Self> {
+        let list = keys::all(group.key(), from.family, &[], limit);
+        let rows = shard.range(&Range { from, ..list })?;
+        for (key, _) in &rows {
+            let user = match key.family {
+                family::DEPARTURE => UserId(key.number(8)),
+                family::FORMER_MEMBER => UserId(key.number(0)),
+                _ => owner_of(key.number(0)),
+            };
+            if key.family != family::MEMBER_MARK
+                || !shard.has(&group::member_key(group, user.key()))?
+            {
+                self.users.insert(user);
+            }
+        }
+        if shard.context.rules.follows_all_departures() {
+            self.unfinished.extend(rows.get(limit - 1).map(|it| it.0));
+        }
+        Ok(self)
+    }
 }
 
 /// Whether the event `group_seq` was in a membership of the user that has ended since.
@@ -121,21 +154,6 @@ pub(crate) fn was_member_at(
     let former = shard.load::<FormerMember>(&former_member_key(group, user))?;
     let covers = |&[first, last]: &[i64; 2]| (first..=last).contains(&msg_id);
     Ok(former.is_some_and(|it| it.ids.is_empty() || it.ids.as_chunks().0.iter().any(covers)))
-}
-
-/// The former members who have a mark in the group. Nothing else is left of a departure from before feature level 4
-/// once its row has expired.
-pub(crate) fn infer_from_marks(shard: &View<'_>, row: &group::Group) -> Stepped<Vec<UserId>> {
-    let group = GroupId(row.group);
-    let limit = MAX_DEPARTURES + row.members as usize;
-    let mut users = Vec::new();
-    for (key, _) in shard.range(&keys::all(group.key(), family::MEMBER_MARK, &[], limit))? {
-        let user = owner_of(key.number(0));
-        if !shard.has(&group::member_key(group, user.key()))? {
-            users.push(user);
-        }
-    }
-    Ok(users)
 }
 
 /// The user with this inbox key. It undoes the steps of `mix64`, with the inverses of its multipliers.

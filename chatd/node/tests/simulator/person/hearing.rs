@@ -174,7 +174,9 @@ impl Person {
         };
         let text = match message.content.as_ref().and_then(|it| it.kind.as_ref()) {
             // Rule 11 checks what operations have made of it.
-            _ if event.as_of_seq != 0 => &changes::with(|it| it.first_text(&message.client_msg_id)),
+            _ if event.as_of_seq != 0 || event.edited_ms != 0 => {
+                &changes::with(|it| it.first_text(&message.client_msg_id))
+            }
             Some(frame::content::Kind::Text(text)) => text,
             _ => panic!("{event:?}"),
         };

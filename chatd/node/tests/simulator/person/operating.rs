@@ -66,12 +66,18 @@ impl Operating {
     pub(super) fn compare(&self, other: &frame::Event) {
         let own = self.copies.get(&other.msg_id);
         if let Some(own) = own.filter(|own| own.as_of_seq == other.as_of_seq && !own.hidden) {
+            // No event takes a replaced text from a device that has it.
             assert!(
-                own == other,
+                own == other || lacks_text(own) || lacks_text(other),
                 "rule 11: two copies of a message differ\n{own:?}\n{other:?}"
             );
         }
     }
+}
+
+/// Whether the inbox has missed an edit of this message.
+fn lacks_text(event: &frame::Event) -> bool {
+    event.edited_ms != 0 && text_in(event).is_none()
 }
 
 fn text_in(event: &frame::Event) -> Option<&str> {
@@ -301,14 +307,15 @@ impl Person {
         if copy.hidden || facts.is_uncertain || (is_detached && self.operating.upgrades) {
             return None;
         }
-        if copy.deleted != facts.deleted || copy.deleted != text_in(copy).is_none() {
+        let has_text = text_in(copy).is_some() || lacks_text(copy);
+        if copy.deleted != facts.deleted || copy.deleted == has_text {
             return Some("deletion");
         }
         // A block keeps the other user's edits and reactions out.
         let blocks =
             |(blocker, other)| blocker == self.number && user(other).0 == copy.conversation;
         if copy.deleted || is_detached || blocking::PAIRS.into_iter().any(blocks) {
-            return None;
+            return (lacks_text(copy) && facts.text.is_none()).then_some("text");
         }
         if text_in(copy).filter(|_| copy.edited_ms != 0) != facts.text.as_deref() {
             return Some("text");

@@ -75,8 +75,6 @@ struct Play<'a> {
     plan: VecDeque<(Who, steps::plans::Act, usize)>,
     /// The log index of each data shard before each step.
     positions: BTreeMap<usize, BTreeMap<ShardId, u64>>,
-    /// Until the upgrade is finalized, the steps try nothing that is forbidden, and nobody reads.
-    is_finalized: bool,
     /// The erasure that is at the stage `hidden`.
     erasure: Option<(Who, Erasure)>,
     /// Every file that was uploaded, with its owner and the marker in its name.
@@ -141,7 +139,7 @@ impl Play<'_> {
         }
         cluster.run(FAULTS_PER_STEP_MS, cluster.settle());
         self.forget_cancelled_pushes();
-        if self.is_finalized {
+        if self.model.is_finalized {
             cluster.run(FAULTS_PER_STEP_MS, self.read_everything());
             cluster.run(FAULTS_PER_STEP_MS, self.check_attached_files());
             self.check_live(&before);
@@ -163,7 +161,7 @@ impl Play<'_> {
     }
 
     fn take_random(&mut self) {
-        let is_finalized = self.is_finalized;
+        let is_finalized = self.model.is_finalized;
         let steps = steps::ALL
             .iter()
             .filter(|it| is_finalized || it.is_before_upgrade)
@@ -267,7 +265,6 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>) -> (Run, Log) {
             step: "",
             plan: VecDeque::new(),
             positions: BTreeMap::new(),
-            is_finalized: false,
             erasure: None,
             files: Vec::new(),
             attached: Vec::new(),

@@ -27,6 +27,7 @@ async fn a_report_has_what_a_former_member_saw_and_the_later_edit() -> Result<()
         .msg_id;
     next(&mut events, message_text).await?;
     ann.group_leave(group).await?;
+    ann.report(group.into(), msg_id, "", None).await?;
     mal.edit(group.into(), msg_id, Content::text("hello"), &[])
         .await?;
     ann.report(group.into(), msg_id, "", None).await?;

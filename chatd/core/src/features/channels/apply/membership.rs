@@ -29,6 +29,7 @@ pub(crate) fn change(
     let name = Bytes::copy_from_slice(change.name.as_bytes());
     let name = changes.encode(&Conversation {
         name,
+        name_origin: change.name_origin,
         since_id: if shard.context.rules.purges_group_names() {
             event.msg_id
         } else {

@@ -4,6 +4,8 @@
 mod deletion;
 mod erasure;
 mod files;
+mod former_readers;
+mod group_texts;
 mod lasting;
 mod moderation;
 mod rare;

@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 
 use chat_proto::{
     error::Code,
-    frame,
+    frame::group_change::Kind,
     ids::{GroupId, MsgId, UserId},
 };
 
-use crate::access::{Actor, Home, InGroup, Permit, authorize, relations};
+use crate::access::{Actor, Home, InGroup, Permit, authorize, masks, relations};
 use crate::features::messages::request::first_u64;
 use crate::schema::command::groups::GroupOp;
 use crate::schema::rows::directory::{self, Data};
 use crate::schema::rows::group::{Group, group_key};
-use crate::schema::rows::keys::{Avatar, Values as _};
+use crate::schema::rows::keys::{Avatar, NameOrigin, Values as _};
 use crate::schema::view::{Stepped, View, refuse};
 use crate::shard::changes::Changes;
 use crate::shard::listing::list_entry;
@@ -42,7 +42,7 @@ pub(crate) fn store_data(
 ) -> Stepped<()> {
     let (key, is_new) = (
         directory::data_key(GroupId(op.group)),
-        op.change == i32::from(frame::group_change::Kind::Created),
+        op.change == i32::from(Kind::Created),
     );
     if is_new {
         list_entry(shard, directory::group_entry_key(row), changes);
@@ -70,6 +70,22 @@ pub(crate) fn set_avatar(op: &GroupOp, id: MsgId, row: &mut Group) {
             set_id: id.0,
         });
     }
+}
+
+/// Records who gives a group its name, if its change with this id does that.
+pub(crate) fn set_name_origin(op: &GroupOp, id: MsgId, row: &mut Group) {
+    let peer = match (Kind::try_from(op.change), &op.members[..]) {
+        (Ok(Kind::Created), [peer]) if op.mls.is_some() && masks::may_name_users(&op.name) => {
+            peer.user
+        }
+        (Ok(Kind::Created | Kind::Renamed), _) => 0,
+        _ => return,
+    };
+    row.name_origin = (!op.by_server).then_some(NameOrigin {
+        set_by: op.actor,
+        peer,
+        set_id: id.0,
+    });
 }
 
 /// The group that already has the app's id of a creation. It must have been created with the same members, or

@@ -44,7 +44,7 @@ pub(crate) fn open_outboxes(
     } else if op.deletes && !row.is_deleted {
         (row.is_deleted, row.deleted_through, row.sanctions) = (true, through, 0);
         row.name.clear();
-        row.avatar = None;
+        (row.avatar, row.name_origin) = (None, None);
         for (key, _) in shard.range(&keys::all(group.key(), family::SANCTION, &[], usize::MAX))? {
             changes.delete(key);
         }
@@ -53,7 +53,7 @@ pub(crate) fn open_outboxes(
         return Outboxes::read(shard, destinations);
     }
     hide_events(shard, &deleted, changes)?;
-    let former = departures::read_all(shard, group)?;
+    let former = departures::Former::all(shard, group)?.users;
     if row.knows_former_members && former.len() < departures::MAX_DEPARTURES {
         destinations.extend(former.iter().map(|it| shard.shard_of(it.key())));
     } else {

@@ -86,6 +86,7 @@ pub(super) fn send_list(
         let part = Effect::GroupChange(GroupChanged {
             app: String::from_utf8_lossy(&row.app).into_owned(),
             name: String::from_utf8_lossy(&row.name).into_owned(),
+            name_origin: row.name_origin,
             joined: listed.iter().map(named).collect(),
             group: row.group,
             encrypted: row.is_encrypted(),

@@ -81,6 +81,7 @@ pub(crate) fn group_change(
             encrypted: change.encrypted,
             avatar: change.avatar.as_deref().cloned(),
             since_id,
+            name_origin: change.name_origin,
         });
         for inbox in named {
             changes.put_bytes(keys::conversation(inbox, group.into()), value.clone(), None);

@@ -24,13 +24,14 @@ use crate::shard::effects::{AccountNotice, Notice};
 /// The rows that one request reads in search of sanctions that have ended.
 const SWEPT_ROWS: usize = 128;
 
-/// Stores or deletes a user's ban or mute in a group, and writes the group's row with the new count.
+/// Stores or deletes a user's ban or mute in a group, and writes the group's row with the new count. The `author`
+/// is `None` for the backend.
 pub(crate) fn in_group(
     shard: &View<'_>,
     row: &mut Group,
     target: &frame::Member,
     change: &SanctionChange,
-    by_server: bool,
+    author: Option<UserId>,
     changes: &mut Changes,
 ) -> Stepped<()> {
     let (group, user) = (GroupId(row.group), UserId(target.user));
@@ -48,14 +49,17 @@ pub(crate) fn in_group(
             make_room(shard, row, key, changes)?;
             row.sanctions += 1;
         }
-        changes.put(
-            key,
-            &GroupSanction {
-                sanction,
-                erasure: account.erasure,
-                by_server: by_server && shard.context.rules.protects_backend_sanctions(),
-            },
-        );
+        let mut stored = GroupSanction {
+            sanction,
+            erasure: account.erasure,
+            by_server: author.is_none() && shard.context.rules.protects_backend_sanctions(),
+            ..GroupSanction::default()
+        };
+        if let Some(author) = author.filter(|_| shard.context.rules.erases_group_texts()) {
+            stored.author = author.0;
+            stored.author_erasure = load_erased(shard, author)?.map_or(0, |it| it.erasure);
+        }
+        changes.put(key, &stored);
     } else if existed {
         row.sanctions -= 1;
         changes.delete(key);

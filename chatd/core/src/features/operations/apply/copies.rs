@@ -42,9 +42,10 @@ pub(crate) fn to_members(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let group = ConversationId(copy.conversation);
-    members
-        .iter()
-        .try_for_each(|member| to_inbox(shard, *member, group, copy, changes))
+    members.iter().try_for_each(|member| match copy.drops_text {
+        true => drop_replaced_text(shard, *member, copy, changes),
+        false => to_inbox(shard, *member, group, copy, changes),
+    })
 }
 
 /// Applies an operation to one inbox, whose owner knows the conversation as `conversation`.
@@ -113,9 +114,7 @@ pub(crate) fn to_inbox(
         && relations::blocks(shard, owner, &head, UserId(action.actor))?
     {
         if action.verb() == Verb::Edit && shard.context.rules.has_privacy() {
-            purge::schedule_texts(shard, overlay.texts(&target), changes)?;
-            overlay.dropped_edit_id = copy.msg_id;
-            changes.put(target.key(), &overlay);
+            drop_edit(shard, &target, overlay, id, changes)?;
             changes.record(fact(Outcome::Blocked));
         } else if action.verb().is_about_pins() {
             // The peer's limit still counts it.
@@ -156,6 +155,62 @@ pub(crate) fn to_inbox(
         header(copy, conversation, Some(owner)),
         changes,
     );
+    Ok(())
+}
+
+/// Records an edit that a block keeps out of an inbox.
+fn drop_edit(
+    shard: &View<'_>,
+    target: &Target,
+    mut overlay: Overlay,
+    edit: MsgId,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    purge::schedule_texts(shard, overlay.texts(target), changes)?;
+    overlay.dropped_edit_id = edit.0;
+    if shard.context.rules.drops_replaced_texts() {
+        return store_without_text(shard, target, overlay, edit, changes);
+    }
+    changes.put(target.key(), &overlay);
+    Ok(())
+}
+
+/// Takes the text that an edit has replaced from the inbox of a former member. The owner gets no event.
+fn drop_replaced_text(
+    shard: &View<'_>,
+    owner: UserId,
+    copy: &OperationCopy,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let (group, msg_id) = (ConversationId(copy.conversation), MsgId(copy.action.target));
+    let target = Target::new(Log::Inbox(owner.key()), group, msg_id);
+    let overlay = load_overlay(shard, &target)?.unwrap_or_default();
+    // Of the earlier history an inbox has only the edits.
+    let has_text = overlay.edit_seq != 0
+        || shard.has(&target.key_in(family::INCOMING))?
+        || shard.has(&target.key_in(family::OWN))?;
+    // A member who has returned has got the edit.
+    if !has_text || overlay.is_withdrawn() || overlay.lacks_text || overlay.edit_id == copy.msg_id {
+        return Ok(());
+    }
+    purge::schedule_texts(shard, overlay.texts(&target), changes)?;
+    store_without_text(shard, &target, overlay, MsgId(copy.msg_id), changes)
+}
+
+fn store_without_text(
+    shard: &View<'_>,
+    target: &Target,
+    mut overlay: Overlay,
+    edit: MsgId,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    (overlay.edit_id, overlay.lacks_text) = (edit.0, true);
+    changes.put(target.key(), &overlay);
+    // Reads must look up the overlay, although no event follows the message.
+    let key = keys::head(target.log.key());
+    let mut head: Head = shard.load(&key)?.unwrap_or_default();
+    head.operation_seq = head.seq.saturating_add(1);
+    changes.put(key, &head);
     Ok(())
 }
 

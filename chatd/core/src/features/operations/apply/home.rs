@@ -2,8 +2,6 @@
 //! that has members. The operation takes no `group_seq`, because it does not reach members who lack its
 //! target, and they would see a gap. In a channel it is an entry of the log instead.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use chat_proto::{
     event::Header,
     ids::{GroupId, MsgId, UserId},
@@ -11,7 +9,7 @@ use chat_proto::{
 };
 
 use super::overlay::{check_action, fold_action, load_overlay, record_edit};
-use super::{Committed, assign_id, copies, may_have_expired};
+use super::{Committed, assign_id, copies, former, may_have_expired};
 use crate::access::{
     ChangeMessage, GroupAccess, Home, Operate, Permit, authorize, no_such_message,
 };
@@ -25,14 +23,12 @@ use crate::schema::rows::keys::Values as _;
 use crate::schema::rows::log::{Log, Target};
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
+use crate::shard::conversation::departures::Former;
 use crate::shard::conversation::received::{self, has_had, search_log};
 use crate::shard::conversation::{channel_index, departures, hidings};
 use crate::shard::fact::{Fact, Outcome};
 use crate::shard::outbox::Outboxes;
 use crate::shard::purge;
-
-/// The most former members that one outbox entry names, with 8 bytes each.
-const FORMER_PER_ENTRY: usize = 256;
 
 pub(crate) fn commit(
     shard: &View<'_>,
@@ -130,15 +126,31 @@ pub(crate) fn commit(
         ..OperationCopy::new(op, group.0, author, committed.msg_id)
     };
     keep_edit(shard, &target, &copy, message.group_seq, changes)?;
-    let mut former = BTreeSet::new();
-    if verb == Verb::Delete || verb == Verb::Unreact && shard.context.rules.removes_reactions() {
-        former = departures::read_since(shard, group, message.group_seq)?;
-    }
-    if verb == Verb::Unreact {
-        changes.effects.reach.members += u32::try_from(former.len()).expect("it is bounded");
-    }
-    fan_out(shard, row, &copy, former, changes)?;
+    let former = read_former(shard, verb, group, message.group_seq, changes)?;
+    fan_out(shard, row, &copy, &former, changes)?;
     Ok((permit, committed))
+}
+
+/// The former members from whom an operation on the message `group_seq` takes something.
+fn read_former(
+    shard: &View<'_>,
+    verb: Verb,
+    group: GroupId,
+    group_seq: u64,
+    changes: &mut Changes,
+) -> Stepped<Former> {
+    let is_withdrawal = match verb {
+        Verb::Delete => return Former::since(shard, group, group_seq),
+        Verb::Unreact => shard.context.rules.removes_reactions(),
+        Verb::Edit => shard.context.rules.drops_replaced_texts(),
+        _ => false,
+    };
+    if !is_withdrawal {
+        return Ok(Former::default());
+    }
+    let former = Former::since(shard, group, group_seq)?;
+    changes.effects.reach.members += u32::try_from(former.users.len()).expect("it is bounded");
+    Ok(former)
 }
 
 /// Keeps the current text of an edited message for those who join later. `group_seq` is the message's.
@@ -209,7 +221,7 @@ fn pin_expired(
     let mut copy = OperationCopy::new(op, access.id.0, UserId(0), committed.msg_id);
     copy.is_unchecked = true;
     changes.effects.reach.members = access.row.members;
-    fan_out(shard, &access.row, &copy, BTreeSet::new(), changes)?;
+    fan_out(shard, &access.row, &copy, &Former::default(), changes)?;
     Ok(committed)
 }
 
@@ -258,10 +270,10 @@ fn delete_expired(
             Outcome::Logged,
         ));
     }
-    let mut former = departures::read_all(shard, access.id)?;
+    let mut former = Former::all(shard, access.id)?;
     if access.row.may_have_unrecorded_leavers() && shard.context.rules.acts_on_expired_messages() {
-        former.extend(departures::infer_from_marks(shard, &access.row)?);
-        former.extend(
+        former = former.and_marks(shard, &access.row)?;
+        former.users.extend(
             access
                 .check_member()
                 .is_err()
@@ -271,8 +283,8 @@ fn delete_expired(
     changes.effects.reach.members = access
         .row
         .members
-        .saturating_add(u32::try_from(former.len()).unwrap_or(u32::MAX));
-    fan_out(shard, &access.row, &copy, former, changes)?;
+        .saturating_add(u32::try_from(former.users.len()).unwrap_or(u32::MAX));
+    fan_out(shard, &access.row, &copy, &former, changes)?;
     if shard.context.rules.counts_file_references() {
         media::apply::uses::delete_expired(shard, &target, author, changes)?;
     }
@@ -284,35 +296,25 @@ fn fan_out(
     shard: &View<'_>,
     row: &Group,
     copy: &OperationCopy,
-    former: BTreeSet<UserId>,
+    former: &Former,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let mut by_shard: BTreeMap<_, Vec<u64>> = BTreeMap::new();
-    for user in former {
-        by_shard
-            .entry(shard.shard_of(user.key()))
-            .or_default()
-            .push(user.0);
-    }
-    let to_members = shards::shards_of(row)?.into_keys().map(|to| (to, &[][..]));
-    let to_former = by_shard
-        .iter()
-        .flat_map(|(to, users)| users.chunks(FORMER_PER_ENTRY).map(|users| (*to, users)));
-    let entries: Vec<_> = to_members.chain(to_former).collect();
+    let members = shards::shards_of(row)?;
+    let all = (members.keys().copied()).chain(former::destinations(shard, former));
     let body = Some(shard.body(copy.conversation, MsgId(copy.msg_id)));
-    let mut outboxes = Outboxes::read(shard, entries.iter().map(|(to, _)| *to))?;
+    let mut outboxes = Outboxes::read(shard, all)?;
     let group = GroupId(row.group);
     let mut head: GroupHead = (shard.load(&group::head_key(group))?).unwrap_or_default();
     if reconcile::once_per_generation(shard, row, &mut head, &mut outboxes, changes)? {
         changes.put(group::head_key(group), &head);
     }
-    for (to, former) in entries {
+    for to in members.into_keys() {
         let is_there = |user: &u64| shard.shard_of(UserId(*user).key()) == to;
         let hiders = Vec::from_iter(copy.hidden_by.iter().copied().filter(is_there));
         let (named, others) = hiders.split_at(hiders.len().min(hidings::MAX_HIDERS));
         // An entry of their own restores the record of the others before the entry for all members arrives.
         let early = others.chunks(hidings::MAX_HIDERS).map(|it| (it, it));
-        for (former, hidden_by) in early.chain([(former, named)]) {
+        for (former, hidden_by) in early.chain([(&[][..], named)]) {
             let effect = Effect::Operation(OperationCopy {
                 former: former.to_vec(),
                 hidden_by: hidden_by.to_vec(),
@@ -321,6 +323,7 @@ fn fan_out(
             outboxes.push(shard.context.shard, to, effect, body, changes)?;
         }
     }
+    former::send(shard, copy, former, &mut outboxes, changes)?;
     outboxes.finish(changes);
     Ok(())
 }

@@ -131,7 +131,7 @@ pub(super) fn record_edit(
     changes: &mut Changes,
 ) {
     if action.verb() == Verb::Edit && shard.context.rules.has_privacy() {
-        (overlay.edit_id, overlay.dropped_edit_id) = (id.0, 0);
+        (overlay.edit_id, overlay.dropped_edit_id, overlay.lacks_text) = (id.0, 0, false);
         changes.put(target.key(), overlay);
     }
 }

@@ -100,6 +100,24 @@ pub struct Conversation {
     /// The picture of a group that is no channel.
     #[prost(message, optional, tag = "80")]
     pub avatar: Option<Avatar>,
+    /// The origin of a group's name.
+    #[prost(message, optional, tag = "100")]
+    pub name_origin: Option<NameOrigin>,
+}
+
+/// The users with whose messages a group's name is erased. It is absent if the backend has set the name, and if the name is
+/// from before feature level 7.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NameOrigin {
+    /// The user who has set the name.
+    #[prost(fixed64, tag = "1")]
+    pub set_by: u64,
+    /// The other user of an encrypted one-to-one conversation, which is named after both, or 0.
+    #[prost(fixed64, tag = "2")]
+    pub peer: u64,
+    /// The id of that change.
+    #[prost(int64, tag = "3")]
+    pub set_id: i64,
 }
 
 /// A group's picture. It is erased with the messages of the user who has set it.
@@ -160,6 +178,9 @@ pub struct OpAnswer {
     /// The group's epoch.
     #[prost(uint64, tag = "4")]
     pub epoch: u64,
+    /// The origin of the name.
+    #[prost(message, optional, tag = "100")]
+    pub name_origin: Option<NameOrigin>,
 }
 
 /// The state of the outbox for one destination. Row numbers are never reused, and the destination sees the

@@ -17,8 +17,8 @@ pub(super) enum Secret {
     Text(usize),
     /// The name of the user with this id.
     Name(u64),
-    /// The name of the group with this index.
-    Title(usize),
+    /// The name of the group with this index, and the user who has set it since the finalization.
+    Title(usize, Option<Who>),
     /// The custom data of the group with this index.
     Custom(usize),
     /// A picture of the group with this index, and who has set it unless the backend has.
@@ -134,6 +134,9 @@ pub(super) struct Version {
     pub(super) text: Marker,
     pub(super) reactions: BTreeSet<(String, Who)>,
     pub(super) is_pinned: bool,
+    /// The copy has missed an edit, and must not show its text. It is `None` if that edit may have preceded the
+    /// finalization.
+    pub(super) is_replaced: Option<bool>,
 }
 
 impl Version {
@@ -142,7 +145,16 @@ impl Version {
             text,
             reactions: BTreeSet::new(),
             is_pinned: false,
+            is_replaced: Some(false),
         }
+    }
+
+    pub(super) fn allowed_text(&self) -> Option<Marker> {
+        (self.is_replaced != Some(true)).then_some(self.text)
+    }
+
+    pub(super) fn owed_text(&self) -> Option<Marker> {
+        (self.is_replaced == Some(false)).then_some(self.text)
     }
 }
 
@@ -274,6 +286,8 @@ pub(super) struct Terms {
     pub(super) reason: Option<Marker>,
     /// The backend has set it in a group.
     pub(super) by_api: bool,
+    /// The id of the user who has written the reason.
+    pub(super) author: Option<u64>,
 }
 
 /// An unresolved report.
@@ -322,6 +336,8 @@ pub(super) struct Model {
     pub(super) blocks_at_text: BTreeMap<Marker, BTreeSet<(Who, u64)>>,
     /// The last step before the upgrade was known to be finalized.
     pub(super) last_old_step: usize,
+    /// Until the upgrade is finalized, the steps try nothing that is forbidden, and nobody reads.
+    pub(super) is_finalized: bool,
     pub(super) accounts: Vec<Account>,
     pub(super) groups: Vec<Group>,
     pub(super) messages: Vec<Message>,
@@ -476,11 +492,18 @@ impl Model {
             |who: Who| self.takes_part(who, author, place) && !self.drops(who, actor, place);
         // A reaction that is taken back also leaves the copies of blockers and of former members.
         let is_withdrawal = matches!(operation, Operation::React { remove: true, .. });
+        if matches!(operation, Operation::Edit(_)) {
+            // The copies that get the edit are restored below.
+            let kept = message.copies.values_mut();
+            for version in kept.chain(message.earlier_edits.values_mut()) {
+                version.is_replaced = self.is_finalized.then_some(true);
+            }
+        }
         let copies = message.copies.iter_mut();
         let copies = copies.filter(|(who, _)| is_withdrawal || follows(**who));
         for version in copies.map(|(_, it)| it).chain(&mut message.latest) {
             match operation.clone() {
-                Operation::Edit(text) => version.text = text,
+                Operation::Edit(text) => (version.text, version.is_replaced) = (text, Some(false)),
                 Operation::React {
                     emoji,
                     remove: true,
@@ -551,7 +574,14 @@ impl Model {
     pub(super) fn sanction(&mut self, who: Who, sanction: Sanction, reason: Option<Marker>) {
         let (key, by_api) = ((self.accounts[who].id, sanction), false);
         match reason {
-            Some(_) => self.sanctions.insert(key, Terms { reason, by_api }),
+            Some(_) => self.sanctions.insert(
+                key,
+                Terms {
+                    reason,
+                    by_api,
+                    author: None,
+                },
+            ),
             None => self.sanctions.remove(&key),
         };
         if let (Sanction::Ban(at), Some(_)) = (sanction, reason) {
@@ -591,8 +621,10 @@ impl Model {
 
     pub(super) fn erase(&mut self, who: Who, messages: bool) {
         let account = &mut self.accounts[who];
-        for (_, terms) in self.sanctions.iter_mut().filter(|it| it.0.0 == account.id) {
-            terms.reason = None;
+        for ((id, _), terms) in &mut self.sanctions {
+            if *id == account.id || messages && terms.author == Some(account.id) {
+                terms.reason = None;
+            }
         }
         (account.erased, account.token, account.profile) = (Some(messages), None, None);
         account.private.clear();

@@ -57,16 +57,15 @@ impl Model {
         match self.secrets[&marker] {
             Secret::Text(at) => {
                 let versions = self.messages.get(at).map(|it| self.shown(reader, it));
-                versions.is_some_and(|all| all.iter().any(|it| it.text == marker))
+                versions.is_some_and(|all| all.iter().any(|it| it.allowed_text() == Some(marker)))
             }
             Secret::Name(id) => {
                 let account = &self.accounts[self.account_of(id).unwrap()];
                 account.app == app && account.erased != Some(true)
             }
-            Secret::Title(at) => self
-                .groups
-                .get(at)
-                .is_some_and(|it| knows(at) && !it.is_deleted),
+            Secret::Title(at, _) => {
+                at < self.groups.len() && knows(at) && !self.must_be_purged(marker)
+            }
             Secret::Custom(at) => self.groups.get(at).is_some_and(|group| {
                 let is_member = |who| group.members.contains_key(&who);
                 group.custom == Some(marker)
@@ -245,7 +244,7 @@ impl Model {
             .filter(|it| it.is_shown(who) && is_wanted(it))
         {
             if let Some(copy) = message.copies.get(&who) {
-                facts.insert(Fact::Marker(copy.text));
+                facts.extend(copy.owed_text().map(Fact::Marker));
                 facts.extend(reactions(message, copy));
             }
         }
@@ -372,15 +371,15 @@ impl Model {
             {
                 false
             }
-            Secret::Text(at) => self
-                .messages
-                .get(at)
-                .is_some_and(|message| message.versions().all(|it| it.text != marker)),
+            Secret::Text(at) => self.messages.get(at).is_some_and(|message| {
+                message
+                    .versions()
+                    .all(|it| it.allowed_text() != Some(marker))
+            }),
             Secret::Name(id) => self.accounts[self.account_of(id).unwrap()].erased == Some(true),
-            Secret::Title(at) => self.groups.get(at).is_some_and(|it| it.is_deleted),
             Secret::Custom(_) => false,
-            Secret::Picture(at, by) => {
-                self.groups[at].is_deleted
+            Secret::Title(at, by) | Secret::Picture(at, by) => {
+                self.groups.get(at).is_some_and(|it| it.is_deleted)
                     || by.is_some_and(|it| self.accounts[it].erased == Some(true))
             }
             Secret::Token(_) if self.moved_tokens.contains(&marker) => false,

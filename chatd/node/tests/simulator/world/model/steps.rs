@@ -177,7 +177,7 @@ impl Play<'_> {
 
     /// Whether this step tries something at random, which is mostly forbidden.
     fn tries_anything(&mut self) -> bool {
-        self.is_finalized && self.chance.permille(250)
+        self.model.is_finalized && self.chance.permille(250)
     }
 
     /// Makes a request at a desk, and returns the answer if the request has taken effect.
@@ -232,7 +232,7 @@ impl Play<'_> {
             .await;
         self.claim_tokens().await;
         self.backfill().await;
-        (self.is_finalized, self.model.last_old_step) = (true, self.model.step);
+        (self.model.is_finalized, self.model.last_old_step) = (true, self.model.step);
         self.note("the cluster is finalized".into());
         for who in self.model.active() {
             self.cluster.disconnect((who, DESK));

@@ -68,7 +68,12 @@ impl Model {
     /// The count of a conversation in the list agrees with the current texts above its read mark.
     pub(super) fn check_mentions(&self, who: Who, entry: &frame::Conversation) {
         let id = self.accounts[who].id;
-        let text = |it: &Message| Some(it.copies.get(&who).or(it.earlier_edits.get(&who))?.text);
+        let text = |it: &Message| {
+            it.copies
+                .get(&who)
+                .or(it.earlier_edits.get(&who))?
+                .allowed_text()
+        };
         let counts = |it: &&Message| {
             let mentions = text(it).and_then(|it| self.mentions.get(&it));
             it.author != who
@@ -194,7 +199,9 @@ impl Play<'_> {
                 // A root or a pin from an earlier membership comes from the inbox.
                 false => it.copies.get(&who),
             });
-        let owed = owed.map(|it| Fact::Marker(it.text)).collect();
+        let owed = owed
+            .filter_map(|it| it.owed_text().map(Fact::Marker))
+            .collect();
         let seen = facts::in_events(events);
         self.check(path, Reader::User(who), &seen, &owed);
     }
@@ -244,7 +251,7 @@ impl Play<'_> {
                 ..Default::default()
             };
             let seen = self.read(who, Body::Thread(request)).await;
-            let owed = Facts::from([Fact::Marker(root.copies[&who].text)]);
+            let owed = Facts::from_iter(root.copies[&who].owed_text().map(Fact::Marker));
             self.check("THREAD", Reader::User(who), &seen, &owed);
         }
     }

@@ -177,5 +177,5 @@ fn an_edit_after_a_loss_does_not_reach_a_user_whose_shard_has_lost_the_removal()
     ann.operate(&mut node, group, message, Op::Edit("new"))
         .unwrap();
     let texts = [bob, cat].map(|it| described(&it.history(&mut node, group)[0]));
-    assert_eq!(texts, ["old", "new (edited)"]);
+    assert_eq!(texts, ["(no text) (edited)", "new (edited)"]);
 }

@@ -173,7 +173,7 @@ impl Play<'_> {
         let has_true_clocks = !clock_faults
             .iter()
             .any(|it| self.cluster.world().scenario.has(*it));
-        let takes_over = self.is_finalized && has_true_clocks && self.chance.permille(600);
+        let takes_over = self.model.is_finalized && has_true_clocks && self.chance.permille(600);
         let previous = self.peer(who).filter(|_| takes_over);
         let taken = previous.and_then(|it| self.model.accounts[it].token.take());
         let token = taken.unwrap_or_else(|| self.model.marker(Secret::Token(who)));
@@ -249,7 +249,7 @@ impl Play<'_> {
         let device = self.phones[who];
         self.note(format!("u{who} revokes its phone"));
         // A token is known from its first use after the upgrade.
-        if self.is_finalized {
+        if self.model.is_finalized {
             self.cluster.connect((who, device)).await.unwrap();
         }
         self.request(
@@ -269,7 +269,7 @@ impl Play<'_> {
         let next = (who, device + 1);
         let phone = self.cluster.world().devices.0.remove(&(who, device))?;
         self.cluster.world().devices.0.insert(next, phone);
-        if self.is_finalized {
+        if self.model.is_finalized {
             let returned = self.cluster.connect(next).await;
             assert_eq!(
                 returned,

@@ -117,7 +117,8 @@ impl Play<'_> {
             return None;
         }
         let owner = self.pick(named.iter().copied())?;
-        let [title, custom] = [Secret::Title, Secret::Custom].map(|it| self.model.marker(it(at)));
+        let [title, custom] =
+            [Secret::Title(at, None), Secret::Custom(at)].map(|it| self.model.marker(it));
         let custom = self.chance.permille(600).then_some(custom);
         let permissions = GroupPermissions {
             open: Some(self.chance.permille(800)),

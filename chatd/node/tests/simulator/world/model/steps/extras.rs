@@ -28,7 +28,7 @@ impl Model {
 impl Play<'_> {
     /// The upper half of every thousand seeds uses them, which leaves the others more steps for the rarest cases.
     pub(in super::super) const fn has_extras(&self) -> bool {
-        self.is_finalized && self.model.seed % 1_000 >= 500
+        self.model.is_finalized && self.model.seed % 1_000 >= 500
     }
 
     /// Only the extras have the marker, so every rule for a text applies to them.

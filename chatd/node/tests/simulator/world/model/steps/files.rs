@@ -27,7 +27,7 @@ impl Play<'_> {
             self.cluster.change_file(file, steps).await.unwrap();
         } else {
             let groups = self.model.newest_groups();
-            let own = groups.filter(|it| self.is_finalized && it.members.contains_key(&who));
+            let own = groups.filter(|it| self.model.is_finalized && it.members.contains_key(&who));
             let group = self.pick(Vec::from_iter(own.map(|it| it.id).chain([0])))?;
             self.upload(who, group).await;
         }

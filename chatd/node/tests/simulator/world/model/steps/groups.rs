@@ -38,9 +38,10 @@ impl Play<'_> {
         let name_of = |who: Who| self.model.accounts[who].name.to_string();
         let members: Vec<_> = others.iter().copied().map(name_of).collect();
         let (one, other) = (name_of(owner), name_of(peer));
+        let named_by = self.model.is_finalized.then_some(owner);
         let name = match is_direct {
             true => format!("{} & {}", (&one).min(&other), (&one).max(&other)),
-            false => self.model.marker(Secret::Title(at)).to_string(),
+            false => self.model.marker(Secret::Title(at, named_by)).to_string(),
         };
         self.note(format!("u{owner} creates g{at}, {kind:?}, with {others:?}"));
         let op_id = self.cluster.id();
@@ -63,7 +64,7 @@ impl Play<'_> {
                 add_members: members,
                 commit: "commit".into(),
                 // Before level 6, a direct chat is an ordinary group. No number is used twice.
-                direct: u32::from(is_direct && self.is_finalized) * number,
+                direct: u32::from(is_direct && self.model.is_finalized) * number,
                 ..frame::MlsCommit::default()
             }),
         };
@@ -240,7 +241,9 @@ impl Play<'_> {
             };
             // In every other epoch, a waiting device adds itself with a reset.
             let waiting = members().find(|it| page.to_add.contains(&desk(*it)));
-            if let Some(waiting) = waiting.filter(|_| self.is_finalized && page.epoch % 2 == 0) {
+            if let Some(waiting) =
+                waiting.filter(|_| self.model.is_finalized && page.epoch % 2 == 0)
+            {
                 (committer, commit.reset, commit.removed) = (waiting, true, Vec::new());
                 commit.added.retain(|it| *it != desk(waiting));
                 commit

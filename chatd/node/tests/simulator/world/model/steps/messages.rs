@@ -252,7 +252,9 @@ impl Play<'_> {
         let is_for_former = matches!(operation, Operation::React { remove: true, .. })
             && (message.copies.keys())
                 .any(|it| !model.takes_part(*it, message.author, message.place));
-        if !self.is_finalized && (expected != Expected::Accepted || is_by_former || is_for_former) {
+        if !self.model.is_finalized
+            && (expected != Expected::Accepted || is_by_former || is_for_former)
+        {
             return None;
         }
         // A deletion may find its message expired, but only if nobody can read that any more.
@@ -311,7 +313,7 @@ impl Play<'_> {
                 }
                 Place::Group(_) => true,
             };
-            self.model.messages[at].may_lack_webhook |= is_unrecorded && !self.is_finalized;
+            self.model.messages[at].may_lack_webhook |= is_unrecorded && !self.model.is_finalized;
         }
         Some(())
     }

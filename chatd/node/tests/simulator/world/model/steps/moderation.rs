@@ -128,6 +128,7 @@ impl Play<'_> {
             self.request(actor, request, expected).await.map(drop)
         };
         if answer.is_some() {
+            let author = (!by_api).then_some(self.model.accounts[actor].id);
             self.model
                 .sanction(who, sanction, (!lift).then_some(reason));
             if let Some(terms) = self
@@ -135,7 +136,7 @@ impl Play<'_> {
                 .sanctions
                 .get_mut(&(self.model.accounts[who].id, sanction))
             {
-                terms.by_api = by_api;
+                (terms.by_api, terms.author) = (by_api, author);
             }
             self.cluster.settle().await;
             // The user tries at once what has been forbidden or allowed.
@@ -312,7 +313,9 @@ impl Play<'_> {
         let current = message.current_text(reporter);
         let text = own.map(|it| it.text).or(current);
         // If the reporter's copy may have expired, the evidence could be either text.
-        if text != current && !message.is_shown(reporter) {
+        // A copy that has missed an edit has no text to report.
+        let lacks_text = own.is_some_and(|it| it.owed_text().is_none());
+        if lacks_text || text != current && !message.is_shown(reporter) {
             return None;
         }
         let is_certain = self.model.expects_report(reporter, &message) == Expected::Accepted
