@@ -127,7 +127,9 @@ fn parse_age(text: &str) -> Result<u64, String> {
     if text == OFF || text == "0" {
         return Ok(0);
     }
-    if quantity::may_mean_months(text) {
+    // A dry run shows the age before it applies, so the minimum and the usual numbers of minutes may be short.
+    let minutes = quantity::duration(text, Duration::from_secs(60));
+    if quantity::may_mean_months(text) && minutes.is_none_or(|it| (2..=24).contains(&it)) {
         return Err(format!(
             "the retention age {text:?} could mean minutes or months: write minutes like 6min, and \
              months in days, like 180d"
@@ -258,8 +260,8 @@ mod tests {
     fn a_bad_value_is_refused_with_its_cause() {
         for (age, size, cause) in [
             (Some("86400000"), None, "with the unit"),
-            (Some("1m"), None, "minutes or months"),
-            (Some("36m"), None, "minutes or months"),
+            (Some("2m"), None, "minutes or months"),
+            (Some("24m"), None, "minutes or months"),
             (Some("-1d"), None, "not a duration"),
             (Some(""), None, "not a duration"),
             (Some("59s"), None, "minimum of 1min"),

@@ -61,6 +61,9 @@ pub(super) async fn run(global: &Global, options: RetentionOptions) -> Result<()
             .is_stricter_than(outcome.change.previous)
         {
             output::remark(&describe(&outcome));
+            if request.age.as_deref().is_some_and(|it| it.ends_with('m')) {
+                output::remark("the unit m means minutes, not months");
+            }
             confirm(options.yes, "setting or lowering a limit", WARNING)?;
             request.confirm = true;
         }
