@@ -107,7 +107,11 @@ impl Media {
         create: frame::MediaCreate,
     ) -> Result<frame::MediaUpload, Refusal> {
         let mut rows = self.rows(user, create.id).await?;
-        if let Some(file) = rows.files.pop_if(|it| self.is_gone(it) && !it.is_withdrawn) {
+        // Only the sweep knows whether all uses of a file from before feature level 7 are counted.
+        let awaits_sweep = |it: &MediaFile| self.is_gone(it) && it.is_unused() && !it.is_counted;
+        let is_free =
+            |it: &mut MediaFile| self.is_gone(it) && !it.is_withdrawn && !awaits_sweep(it);
+        if let Some(file) = rows.files.pop_if(is_free) {
             let step = match file.state() {
                 MediaState::Deleting => MediaStep::Delete(()),
                 _ => MediaStep::WithdrawUnused(file.used_ms),
@@ -125,6 +129,7 @@ impl Media {
             None => self.begin(user, &create, rows.usage).await?,
         };
         if file.is_withdrawn
+            || awaits_sweep(&file)
             || (file.size_bytes, &file.mime_type, &file.name)
                 != (create.size_bytes, &create.mime_type, &create.name)
         {

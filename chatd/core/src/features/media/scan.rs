@@ -130,10 +130,10 @@ fn in_event(
         conversation,
         author: header.sender.0,
         version: header.msg_id.0,
-        stored_ms: if id.is_imported() {
+        stored_ms: if header.msg_id.is_imported() {
             since_ms
         } else {
-            id.unix_ms()
+            header.msg_id.unix_ms()
         },
         ..it
     });
@@ -143,14 +143,14 @@ fn in_event(
         return Ok(None);
     };
     found.is_lost = !overlay.shows_version(found.version);
-    let is_reported = if found.is_lost {
+    let must_report = if found.is_lost {
         // The upgrade deletes no file that an earlier change has left.
         let changed = last_change(store, key, &overlay)?;
         changed.is_some_and(|it| !it.is_imported() && it.unix_ms() >= since_ms)
     } else {
         !store.has(&found_key(&found))?
     };
-    Ok(is_reported.then_some(found))
+    Ok(must_report.then_some(found))
 }
 
 /// The id of a message's deletion or newest edit. Nothing follows a deletion, so it is the newest operation.

@@ -105,7 +105,7 @@ pub struct FoundUse {
     /// The id of the message, or of the edit that names the files.
     #[prost(int64, tag = "5")]
     pub(crate) version: i64,
-    /// The time by which the message was stored, in ms since 1970.
+    /// The time by which that version was stored, in ms since 1970.
     #[prost(uint64, tag = "6")]
     pub(crate) stored_ms: u64,
     /// A deletion or an edit has taken the files from the message since the scan began.

@@ -91,9 +91,14 @@ impl Shards {
         self.files().iter().any(|it| it == url)
     }
 
-    fn flush_and_expire(&self, shard: ShardId) {
+    /// Returns the log index up to which the shard has flushed.
+    fn flush(&self, shard: ShardId) -> u64 {
         let through = self.world().stores[&shard].applied();
         self.world().apply(shard, Flush {}, &Bytes::new());
+        through
+    }
+
+    fn expire_through(&self, shard: ShardId, through: u64) {
         let expire = Expire {
             number: 1,
             through,
@@ -462,7 +467,7 @@ fn a_declared_upload_stays_until_every_shard_has_expired_its_time() {
     for shard in shards.shards() {
         run(file_sweep::sweep(&shards, &shards.shards(), true));
         assert!(shards.has(&url), "shard {shard} has not expired");
-        shards.flush_and_expire(shard);
+        shards.expire_through(shard, shards.flush(shard));
     }
     run(file_sweep::sweep(&shards, &shards.shards(), true));
     assert!(!shards.has(&url));

@@ -1,6 +1,7 @@
 //! Tests the files whose messages and values are from before feature level 7.
 
 use super::*;
+use crate::schema::command::import::ImportMessage;
 
 impl Shards {
     /// Sends a message that has a file, which is the only use that level 6 records.
@@ -34,6 +35,15 @@ impl Shards {
 
 fn people() -> [Person; 4] {
     apart().1
+}
+
+fn with_retention() -> Shards {
+    let shards = Shards(RefCell::new(World::with(Settings {
+        retention_age_ms: 60_000,
+        ..Shards::at(6).world().settings.clone()
+    })));
+    shards.world().rules = Rules::Six;
+    shards
 }
 
 #[test]
@@ -149,12 +159,7 @@ fn a_change_before_the_scan_ends_a_file_only_after_the_finalization() {
 
 #[test]
 fn an_earlier_file_ends_when_every_shard_has_expired_its_message() {
-    let [ann, bob, ..] = people();
-    let shards = Shards(RefCell::new(World::with(Settings {
-        retention_age_ms: 60_000,
-        ..Shards::at(6).world().settings.clone()
-    })));
-    shards.world().rules = Rules::Six;
+    let (shards, [ann, bob, ..]) = (with_retention(), people());
     let url = shards.upload(&ann);
     shards.send_file(&ann, bob.user().0, &url);
     shards.upgrade();
@@ -162,8 +167,41 @@ fn an_earlier_file_ends_when_every_shard_has_expired_its_message() {
     for shard in shards.shards() {
         shards.scan(&shards.shards());
         assert!(shards.has(&url), "shard {shard} has not expired");
-        shards.flush_and_expire(shard);
+        shards.expire_through(shard, shards.flush(shard));
     }
     shards.scan(&shards.shards());
     assert!(!shards.has(&url));
+}
+
+#[test]
+fn an_edit_and_an_import_keep_a_file_from_when_they_were_stored() {
+    let (shards, [ann, bob, ..]) = (with_retention(), people());
+    let [edited, imported] = [(); 2].map(|()| shards.upload(&ann));
+    for url in [&edited, &imported] {
+        shards.send_file(&ann, bob.user().0, url);
+    }
+    let id = shards.say(&ann, &bob, "text");
+    shards.world().ts_ms += 1_000;
+    let flushed = Vec::from_iter(shards.shards().into_iter().map(|it| (it, shards.flush(it))));
+    shards.world().ts_ms += 1_000;
+    let edit = shards.act(&ann, bob.user().0, id, Verb::Edit, &edited);
+    edit.unwrap();
+    let import = ImportMessage {
+        app: ann.app.into(),
+        sender_name: ann.name.clone(),
+        to: bob.user().0,
+        to_name: bob.name.clone(),
+        msg_id: MsgId::imported(1_600_000_000_000, 0).0,
+        ..Default::default()
+    };
+    let home = shards.home(bob.user().key());
+    code(&shards.world().apply(home, import, &message(&imported))).unwrap();
+    shards.world().settle();
+    shards.upgrade();
+    for (shard, through) in flushed {
+        shards.expire_through(shard, through);
+    }
+    shards.scan(&shards.shards());
+    shards.scan(&shards.shards());
+    assert_eq!([&edited, &imported].map(|it| shards.has(it)), [true; 2]);
 }
