@@ -309,30 +309,27 @@ impl Chat {
     /// cancelled.
     ///
     /// With a recovery key it first updates the archive, for at most 15 s. If that fails, the error is `Encryption`,
-    /// and the device stays signed in with all its data. A revoked device always deletes its data.
+    /// and the device stays signed in with all its data. A revoked device always deletes its data. A second update
+    /// takes what was sent or received after the first. If only that fails, the data is deleted, and the error says so.
     pub async fn sign_out(&self) -> Result<(), ChatError> {
-        self.leave(false).await
+        self.run_sign_out(false).await
     }
 
     /// Like `sign_out`, without the update of the recovery archive. The encrypted messages that it lacks are lost.
     pub async fn discard_and_sign_out(&self) -> Result<(), ChatError> {
-        self.leave(true).await
+        self.run_sign_out(true).await
     }
 }
 
 impl Chat {
-    async fn leave(&self, discards: bool) -> Result<(), ChatError> {
+    /// A task of its own goes on if the caller is cancelled.
+    async fn run_sign_out(&self, discards: bool) -> Result<(), ChatError> {
         if *self.shared.mode.borrow() == Mode::Close {
             return Err(ChatError::Closed);
         }
         self.set_mode(Mode::Run);
         let shared = Arc::clone(&self.shared);
-        let task = RUNTIME.spawn(async move {
-            if !discards {
-                Box::pin(sign_out::archive(&shared)).await?;
-            }
-            sign_out::sign_out(&shared).await
-        });
+        let task = RUNTIME.spawn(async move { sign_out::sign_out(&shared, discards).await });
         task.await.unwrap_or(Err(ChatError::Closed))
     }
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     error::{ChatError, Result},
+    link::Link,
     options::ChatOptions,
     recovery::{self, Archive},
     shared::{Mode, Retries, Shared, Status},
@@ -31,10 +32,10 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a connected device goes on sending before it leaves.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it waits for the last update of the recovery archive.
+/// How long it waits for an update of the recovery archive.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// That update is repeated for the messages that arrive meanwhile. A busy group must not prevent a sign-out.
-const MAX_LAST_BACKUPS: u32 = 3;
+const MAX_ARCHIVE_UPDATES: u32 = 3;
 
 /// The code BAD_TOKEN has other causes too.
 const REVOKED: &str = "this device was revoked";
@@ -209,15 +210,15 @@ async fn leave_as(departed: &Departed, user: &str, options: &ChatOptions) -> Res
     }
 }
 
-/// Whether the server has revoked the device or its token, or has erased its user.
-fn is_revoked(error: &ChatError) -> bool {
+/// Whether the server has revoked the device or has erased its user. A revoked token can be replaced.
+fn is_device_revoked(error: &ChatError) -> bool {
     let text = error.to_string();
-    error.has_code(Code::BadToken) && (text.contains("revoked") || text.contains("was erased"))
+    error.has_code(Code::BadToken) && (text.contains(REVOKED) || text.contains("was erased"))
 }
 
 /// Updates the recovery archive before a sign-out, and fails if that would lose messages. A revoked device cannot
 /// update it, and must keep nothing.
-pub(crate) async fn archive(shared: &Shared) -> Result<()> {
+async fn archive(shared: &Shared) -> Result<()> {
     // A database that cannot be read has no messages to lose.
     let holds = |test: fn(&Db<'_>) -> Result<bool>| shared.store.read(test).unwrap_or(false);
     if !holds(recovery::may_become_incomplete) {
@@ -230,7 +231,7 @@ pub(crate) async fn archive(shared: &Shared) -> Result<()> {
         });
         drop(tokio::time::timeout(FLUSH_TIMEOUT, sent).await);
         let archived = async {
-            for _ in (0..MAX_LAST_BACKUPS).take_while(|_| holds(recovery::is_incomplete)) {
+            for _ in (0..MAX_ARCHIVE_UPDATES).take_while(|_| holds(recovery::is_incomplete)) {
                 Archive::read(shared, &link).await?.back_up().await?;
             }
             match holds(recovery::awaits_own_messages) {
@@ -243,7 +244,7 @@ pub(crate) async fn archive(shared: &Shared) -> Result<()> {
             .unwrap_or_else(|_| Err(ChatError::offline("the update has not finished in time")))
     };
     match updated.await {
-        Err(error) if !is_revoked(&error) && holds(recovery::is_incomplete) => {
+        Err(error) if !is_device_revoked(&error) && holds(recovery::is_incomplete) => {
             Err(ChatError::Encryption {
                 reason: format!(
                     "the device stays signed in, because the recovery archive cannot be updated ({error}): try again, or call `discard_and_sign_out` to lose the encrypted messages that it lacks"
@@ -254,7 +255,30 @@ pub(crate) async fn archive(shared: &Shared) -> Result<()> {
     }
 }
 
-pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
+/// Archives what was sent or received after [`archive`]. The sign-out cannot be taken back at this point.
+async fn archive_rest(shared: &Shared, link: &Link) -> Result<()> {
+    let is_incomplete = || shared.store.read(recovery::is_incomplete).unwrap_or(false);
+    if !is_incomplete() {
+        return Ok(());
+    }
+    let archived = async { Archive::read(shared, link).await?.back_up().await };
+    let cause = match tokio::time::timeout(ARCHIVE_TIMEOUT, Box::pin(archived)).await {
+        Ok(Ok(())) => return Ok(()),
+        // Another device has deleted the archive.
+        _ if !is_incomplete() => return Ok(()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the update has not finished in time".to_owned(),
+    };
+    Err(ChatError::offline(format!(
+        "the device has signed out, but the recovery archive lacks its newest encrypted messages ({cause})"
+    )))
+}
+
+/// With `discards`, it does not update the recovery archive.
+pub(crate) async fn sign_out(shared: &Shared, discards: bool) -> Result<()> {
+    if !discards {
+        Box::pin(archive(shared)).await?;
+    }
     let (directory, options) = (&shared.store.directory, &shared.options);
     let mut servers = shared.store.read(|db| db.servers()).unwrap_or_default();
     if servers.is_empty() {
@@ -279,9 +303,13 @@ pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
     shared.is_signing_out.store(true, Ordering::Relaxed);
     // A full disk must not keep the messages on the device.
     drop(record(true, true));
+    let mut archived = Ok(());
     let left = async {
         let link = shared.online_soon().await?;
         drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
+        if !discards {
+            archived = archive_rest(shared, &link).await;
+        }
         link.stop_encrypting();
         // These would be lost with the session.
         drop(revoke_earlier(shared, &link.client).await);
@@ -297,10 +325,10 @@ pub(crate) async fn sign_out(shared: &Shared) -> Result<()> {
     directory.erase(&lock)?;
     record(false, left.is_err())?;
     or_missing(fs::remove_file(directory.0.join("lock")))?;
-    left
+    left.and(archived)
 }
 
-/// Cancels the uploads, and waits for the rest of the outbox and the deletions of files.
+/// Cancels the uploads, and waits for the rest of the outbox, the deletions of files and the own messages that the archive needs.
 async fn flush(shared: &Shared) -> Result<()> {
     shared.store.write(|db| {
         let mut unsent = db.unsent()?;
@@ -309,8 +337,10 @@ async fn flush(shared: &Shared) -> Result<()> {
             .iter()
             .try_for_each(|it| db.dismiss(it, !it.is_too_old()))
     })?;
-    let is_done =
-        |db: &Db<'_>| Ok((db.queued_count()? == 0 && db.jobs()?.is_empty()).then_some(()));
+    let is_done = |db: &Db<'_>| {
+        let is_sent = db.queued_count()? == 0 && db.jobs()?.is_empty();
+        Ok((is_sent && !recovery::awaits_own_messages(db)?).then_some(()))
+    };
     shared.store.wait(is_done).await
 }
 

@@ -231,6 +231,22 @@ async fn a_sign_out_archives_the_newest_messages_before_it_erases_them() -> Resu
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sign_out_archives_the_message_that_waited_behind_an_upload() -> Result<()> {
+    let world = World::start()?;
+    let relay = world.relay(4_000).await?;
+    let old = world.open_behind("ana", &relay).await?;
+    let id = group(&old, &[], GroupKind::Encrypted).await?;
+    let key = old.create_recovery_key().await?;
+    old.back_up_history().await?;
+    send_file(&old, id, &world.file("video", 16 << 20)?, "video").await?;
+    old.send(id, "behind the video").await?;
+    old.sign_out().await?;
+    let new = world.open("ana.new").await?;
+    assert_eq!(new.restore_history(&key).await?, 1);
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_sign_out_that_cannot_update_the_archive_erases_only_if_told_or_revoked() -> Result<()> {
     let world = World::start()?;
