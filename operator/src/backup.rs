@@ -114,7 +114,7 @@ fn request(spec: &Backup, label: String) -> BackupRequest {
 }
 
 /// What the backup before a finalization still needs. It is the only way back to the earlier version.
-pub(crate) enum LastBackup {
+pub(crate) enum UpgradeBackup {
     Start(BackupRequest),
     Wait,
     /// The attempt has failed with this error, and the next one is not due yet.
@@ -126,10 +126,10 @@ pub(crate) fn before_finalization(
     cluster: &Cluster,
     observed: &Observed,
     level: u32,
-) -> Option<LastBackup> {
+) -> Option<UpgradeBackup> {
     let spec = cluster.spec.backup.as_ref()?;
     let (Some(report), Some(_)) = (&observed.backups, &observed.placement) else {
-        return Some(LastBackup::Wait);
+        return Some(UpgradeBackup::Wait);
     };
     if report.read_only.is_some()
         || may_lack_its_data(observed)
@@ -150,11 +150,11 @@ pub(crate) fn before_finalization(
     if (jobs.job.iter()).any(|it| it.state == BackupJobState::Running)
         || due(cluster, observed).is_some()
     {
-        return Some(LastBackup::Wait);
+        return Some(UpgradeBackup::Wait);
     }
     let label = match jobs.last_attempt.as_ref().filter(is_own) {
         Some(failed) if !is_retry_due(failed, observed.now) => {
-            return Some(LastBackup::Failed(shorten(
+            return Some(UpgradeBackup::Failed(shorten(
                 failed.error.as_deref().unwrap_or_default(),
             )));
         }
@@ -162,9 +162,9 @@ pub(crate) fn before_finalization(
         None => label.clone(),
     };
     let mut request = request(spec, label);
-    // An upgrade must not displace one of the regular backups.
+    // This backup displaces none of the regular ones. The next regular backup counts it, and so deletes two.
     request.keep_last = request.keep_last.map(|it| it + u32::from(it > 0));
-    Some(LastBackup::Start(request))
+    Some(UpgradeBackup::Start(request))
 }
 
 fn is_retry_due(failed: &BackupJob, now: Timestamp) -> bool {

@@ -6,11 +6,13 @@ use super::{
     budget::is_stable,
 };
 use crate::{
-    backup::{self, LastBackup},
+    backup::{self, UpgradeBackup},
     cluster::Cluster,
     crd::FinalizeMode,
     observed::Observed,
 };
+
+const WITHOUT_BACKUP: &str = "To finalize without a backup, run chatctl cluster finalize in a pod.";
 
 /// The finalization, if it is due after the `rollout`. Otherwise the rollout's step stands.
 pub(super) fn after(rollout: Step, cluster: &Cluster, observed: &Observed) -> Step {
@@ -22,14 +24,14 @@ pub(super) fn after(rollout: Step, cluster: &Cluster, observed: &Observed) -> St
     };
     let backing_up = Step::working(
         "BackingUp",
-        "The operator takes a backup before it finalizes the upgrade.",
+        format!("The operator takes a backup before it finalizes the upgrade. {WITHOUT_BACKUP}"),
     );
     match backup::before_finalization(cluster, observed, level) {
-        Some(LastBackup::Start(request)) => backing_up.with([Action::StartBackup(request)]),
-        Some(LastBackup::Wait) => backing_up,
-        Some(LastBackup::Failed(error)) => {
+        Some(UpgradeBackup::Start(request)) => backing_up.with([Action::StartBackup(request)]),
+        Some(UpgradeBackup::Wait) => backing_up,
+        Some(UpgradeBackup::Failed(error)) => {
             let message = format!(
-                "The upgrade is not finalized, because the backup before it has failed: {}. The operator tries again every 10 minutes. To finalize without a backup, run chatctl cluster finalize in a pod.",
+                "The upgrade is not finalized, because the backup before it has failed: {}. The operator tries again every 10 minutes. {WITHOUT_BACKUP}",
                 error.trim_end_matches('.')
             );
             Step::blocked("BackupFailed", message)

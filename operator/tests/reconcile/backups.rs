@@ -397,11 +397,11 @@ async fn a_related_cluster_that_writes_to_the_same_buckets_is_reported() {
 }
 
 #[tokio::test]
-async fn an_upgrade_is_finalized_only_after_a_backup_that_displaces_no_other() {
+async fn an_upgrade_is_finalized_only_after_a_backup() {
     let mut rig = daily(json!({"retention": {"count": 7}})).await;
     end_backup(&mut rig, None).await;
     rig.change(json!({"version": "next"})).await;
-    assert_eq!(rig.condition("Progressing"), "True BackingUp");
+    rig.assert_condition("Progressing", "True BackingUp", "chatctl cluster finalize");
     assert_eq!(rig.world().backup_requests[1].keep_last, Some(8));
 
     end_backup(&mut rig, Some("the bucket is full")).await;
@@ -412,5 +412,19 @@ async fn an_upgrade_is_finalized_only_after_a_backup_that_displaces_no_other() {
 
     end_backup(&mut rig, None).await;
     assert_eq!(rig.status()["featureLevel"], 4);
+    assert_eq!(labels(&rig).len(), 3);
+}
+
+#[tokio::test]
+async fn an_upgrade_after_a_rollback_takes_a_backup_of_its_own() {
+    let mut rig = daily(json!({})).await;
+    end_backup(&mut rig, None).await;
+    rig.change(json!({"version": "next"})).await;
+    rig.change(json!({"update": {"finalize": "Manual"}})).await;
+    end_backup(&mut rig, None).await;
+    rig.change(json!({"version": "earlier"})).await;
+    rig.change(json!({"version": "next", "update": {"finalize": "Automatic"}}))
+        .await;
+    assert_eq!(rig.status()["featureLevel"], 3);
     assert_eq!(labels(&rig).len(), 3);
 }
