@@ -94,16 +94,18 @@ fn a_deleted_group_leaves_the_earlier_files_that_something_else_names() {
     let id = shards.say(&cat, &dan, &urls[3]);
     shards.act(&dan, cat.user().0, id, Verb::Hide, "").unwrap();
     let others = (0..NAMED_FILES).map(|at| format!("{PATH}{:016x}{at:048x}", ann.user().0));
-    shards.say(&bob, &dan, &(others.collect::<String>() + &urls[4]));
+    let long = shards.say(&bob, &dan, &(others.collect::<String>() + &urls[4]));
     shards.finalize_at(7);
     shards.delete_group(doomed, &[&ann, &cat]);
+    shards.world().settle();
     // The file's own shard is ahead of the others.
     shards.scan(&[shards.home(ann.user().key())]);
     shards.scan(&shards.shards());
     let kept = urls.each_ref().map(|it| shards.has(it));
     assert_eq!(kept, [true, true, true, true, true, false]);
     shards.set_picture(&bob, other, "");
-    assert!(!shards.has(&urls[0]));
+    shards.delete(&bob, dan.user().0, long);
+    assert_eq!([0, 4].map(|at| shards.has(&urls[at])), [false, true]);
 }
 
 #[test]
@@ -155,6 +157,18 @@ fn a_change_before_the_scan_ends_a_file_only_after_the_finalization() {
     shards.scan(&shards.shards());
     let kept = urls.each_ref().map(|it| shards.has(it));
     assert_eq!(kept, [true, true, true, true, false, false, false, false]);
+}
+
+#[test]
+fn the_scan_leaves_a_message_that_is_counted_already() {
+    let (shards, [ann, bob, ..]) = (Shards::at(6), people());
+    shards.finalize_at(7);
+    let url = shards.upload(&ann);
+    shards.send_file(&ann, bob.user().0, &url);
+    shards.scan(&shards.shards());
+    shards.expire(ann.user().key());
+    shards.expire(bob.user().key());
+    assert!(!shards.has(&url));
 }
 
 #[test]
