@@ -199,7 +199,7 @@ fn read_users(
                 // A user can be active in one workspace and deactivated in another. The active entry comes first.
                 if user["deleted"] != true {
                     active.insert(account.name.clone());
-                } else if !active.contains(&account.name) && !directory.is_erased(&account.name) {
+                } else if !active.contains(&account.name) && directory.is_new(&account.name) {
                     plan.ban(&account.name)?;
                 }
                 plan.add(&place, Record::User(account))?;

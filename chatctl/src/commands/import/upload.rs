@@ -1,4 +1,4 @@
-//! Sends the records of the spool to the server API: users, bans, groups, messages, and then read marks.
+//! Sends the records of the spool to the server API: bans, users, groups, messages, and then read marks.
 
 use std::{collections::BTreeSet, fmt, time::Duration};
 
@@ -138,17 +138,18 @@ pub(super) async fn run(
         done: Done::default(),
         batch: Batch::default(),
     };
-    let mut users = Cursor::<(Place, User)>::new(USERS);
-    while let Some((place, user)) = users.next(&spool)? {
-        upload.push("users", place, json!(user), None).await?;
-    }
-    upload.flush("users").await?;
+    // The bans come first, because a resumed import bans no account that exists.
     let mut bans = Cursor::<Name>::new(BANS);
     while let Some(Name(user)) = bans.next(&spool)? {
         let path = format!("/users/{}/sanctions/ban", encode(&user));
         let ban = json!({"reason": "deactivated in Slack"});
         call(api, "PUT", &path, Some(ban)).await?;
     }
+    let mut users = Cursor::<(Place, User)>::new(USERS);
+    while let Some((place, user)) = users.next(&spool)? {
+        upload.push("users", place, json!(user), None).await?;
+    }
+    upload.flush("users").await?;
     upload.groups(&mut spool, newest_ms).await?;
     upload.messages(&mut spool).await?;
     let (mut cursor, mut reads, mut is_over) = (Cursor::<Read>::new(READS), Vec::new(), false);

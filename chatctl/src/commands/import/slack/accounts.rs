@@ -21,6 +21,8 @@ use crate::{
 /// The app's accounts before the import.
 #[derive(Default)]
 pub(in crate::commands::import) struct Accounts {
+    /// The names that have an account, as far as the key may read them.
+    pub(super) existing: BTreeSet<Name>,
     pub(super) erased: BTreeSet<Name>,
     /// The Slack id of each imported account.
     pub(super) ids: BTreeMap<Name, String>,
@@ -60,6 +62,8 @@ impl Accounts {
             let path = format!("/users?limit=200&cursor={}", encode(&after));
             let page = call(api, "GET", &path, None).await?;
             for user in each(&page["items"]) {
+                let name = text(user, &["/name"]).map(|it| Name(it.to_owned()));
+                self.existing.extend(name);
                 let Some((name, custom)) = text(user, &["/name"]).zip(text(user, &["/custom"]))
                 else {
                     continue;

@@ -74,6 +74,11 @@ impl Directory {
         self.accounts.erased.contains(name)
     }
 
+    /// Whether the import creates this account.
+    pub(super) fn is_new(&self, name: &Name) -> bool {
+        !self.is_erased(name) && !self.accounts.existing.contains(name)
+    }
+
     pub(super) fn is_bot(&self, id: &str) -> bool {
         id == SLACKBOT || self.bots.contains(id)
     }

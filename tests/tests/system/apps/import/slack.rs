@@ -114,6 +114,10 @@ fn an_export_keeps_senders_times_threads_reactions_and_mentions() -> Result<()> 
     )?;
     let later = import(&node, &in_app(&api, "folder"), &paths[0], &[])?;
     exits(later, 0, &["stored 1 messages"])?;
+    let lifted = &in_app(&api, "zip");
+    lifted.ok("DELETE", "/users/cid/sanctions/ban", Value::Null);
+    exits(import(&node, lifted, &paths[1], &[])?, 0, &[])?;
+    assert!(lifted.all("/users/cid/sanctions").is_empty());
     write("My export/secret/2019-06-10.json", b"[\n{\"text\": ")?;
     let named = ["secret/2019-06-10.json:2: EOF"];
     exits(import(&node, &api, &paths[0], &[])?, 2, &named)?;
