@@ -284,8 +284,8 @@ fn open_data(settings: &Settings) -> Result<Data> {
             settings.data.display()
         );
     }
+    empty_start::check_volume(settings)?;
     let data = Data::open(&settings.data, rand::random)?;
-    empty_start::check_volume(settings, &data)?;
     restore::check(settings, &data)?;
     let shards = cluster::shard_count(settings, ClusterConfig::read(data.folder())?.as_ref())?;
     Values::of(settings).check_shards(Values::previous(data.folder())?, shards)?;

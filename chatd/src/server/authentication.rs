@@ -2,12 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::edge::auth::keys::{Keys, Limits};
 use crate::edge::auth::source::Source;
 use crate::edge::auth::{Authenticator, Rules};
 use crate::settings::Settings;
+use crate::settings::signer::{By, Signer};
 use crate::telemetry::metrics::Metrics;
 
 /// The authenticator, and the source that the caller must follow if there is one.
@@ -56,4 +57,28 @@ pub(super) fn keys(settings: &Settings) -> Result<Option<(Source, Keys)>> {
     let timeout = Duration::from_millis(auth.jwks_timeout_ms);
     let source = Source::url(url, auth.jwks_ca_file.as_deref(), interval, timeout, limits)?;
     Ok(Some((source, Keys::default())))
+}
+
+/// Loads the keys, and refuses rules of `auth.apps` that let no token of an app pass. One unusable rule among others
+/// may belong to a rotation.
+pub(super) fn check(settings: &Settings) -> Result<()> {
+    let (auth, loaded) = (&settings.auth, keys(settings)?);
+    let kids = loaded.as_ref().map(|it| it.1.kids()).unwrap_or_default();
+    let is_usable = |rule: &Signer| match &rule.by {
+        By::Key(kid) => auth.jwks_file.is_none() || kids.contains(&kid.as_str()),
+        By::Issuer(issuer) => auth.issuer.is_empty() || auth.issuer.contains(issuer),
+    };
+    for Signer { app, .. } in &auth.apps {
+        let mut rules = auth
+            .apps
+            .iter()
+            .filter(|it| it.app == *app || it.app == "*");
+        ensure!(
+            rules.any(is_usable),
+            "no token can satisfy the rules of `auth.apps` for the app {app:?}: name a kid of `auth.jwks_file` \
+             ({kids:?}), or an issuer of `auth.issuer` ({:?})",
+            auth.issuer
+        );
+    }
+    Ok(())
 }

@@ -20,13 +20,18 @@ pub fn problems(settings: &Settings) -> Vec<String> {
         logging::filter(settings).map(drop),
         (settings.logging.audit.as_deref()).map_or(Ok(()), logging::audit::check),
         volume::check(settings),
+        // The operator's check pod lacks the volume of a node.
+        match std::env::var_os("KUBERNETES_SERVICE_HOST") {
+            Some(_) => Ok(()),
+            None => super::empty_start::check_volume(settings),
+        },
         super::cluster_settings::Values::check_stored_shards(settings),
         super::memory::check(settings, settings.cluster.shards, memory_limit()),
         key_pair(tls.certificate.as_ref(), tls.key.as_ref()).context("tls.certificate and tls.key"),
         key_pair(admin.certificate.as_ref(), admin.key.as_ref())
             .context("admin.certificate and admin.key"),
         admin_port::tokens(settings).map(drop),
-        authentication::keys(settings).map(drop),
+        authentication::check(settings),
         crate::object_storage::destination::Destination::check(settings),
         // The keys of a restore may be gone once it is complete.
         crate::object_storage::destination::Source::of(settings).map(drop),

@@ -18,19 +18,19 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const IN_IMAGE: &str = "CHAT_IN_IMAGE";
 
 /// Refuses a data directory that would be deleted with its container.
-pub(super) fn check_volume(settings: &Settings, data: &Data) -> Result<()> {
-    let is_in_image = env::var_os(IN_IMAGE).is_some_and(|it| !it.is_empty());
-    if !is_in_image || settings.dev || settings.allow_empty_start {
+pub(super) fn check_volume(settings: &Settings) -> Result<()> {
+    if settings.dev || env::var_os(IN_IMAGE).is_none_or(|it| it.is_empty()) {
         return Ok(());
     }
     let Ok(mounts) = fs::read_to_string("/proc/self/mountinfo") else {
         return Ok(());
     };
-    let path = data.path().canonicalize()?;
+    let path = settings.data.canonicalize();
+    let path = path.or_else(|_| std::path::absolute(&settings.data))?;
     ensure!(
         is_on_volume(&path, &mounts),
         "the data directory {0} is on no volume, so all messages would be deleted with the container: mount one, as \
-         with `--volume chatd:{0}`. To run without one, set `allow_empty_start`",
+         with `--volume chatd:{0}`. To run without one, pass `--env {IN_IMAGE}=`",
         path.display()
     );
     Ok(())

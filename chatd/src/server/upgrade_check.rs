@@ -12,22 +12,21 @@ use crate::settings::{self, Settings, Sources};
 /// The feature level of the first release whose defaults keep the apps apart.
 const SAFE_DEFAULTS: Level = Level(7);
 
-/// The settings that an upgrade needs, one line each. Without the cluster's `level`, that of the data directory counts.
+/// The settings that an upgrade needs, one line each. The lower of the cluster's `level` and that of the data directory counts.
 #[must_use]
 pub fn problems(sources: &Sources, settings: &Settings, level: Option<u32>) -> Vec<String> {
-    let level = match level {
-        Some(level) => Some(Level(level)),
-        None => match ClusterConfig::stored_level(&settings.data) {
-            // A node that was never finalized may have no file with its level.
-            Ok(level) => level.or(cluster::is_used(&settings.data).then_some(Level::INITIAL)),
-            Err(error) => {
-                let data = settings.data.display();
-                return vec![format!(
-                    "the feature level of {data} cannot be read: {error}"
-                )];
-            }
-        },
+    let stored = match ClusterConfig::stored_level(&settings.data) {
+        // A node that was never finalized may have no file with its level.
+        Ok(stored) => stored.or(cluster::is_used(&settings.data).then_some(Level::INITIAL)),
+        Err(_) if level.is_some() => None,
+        Err(error) => {
+            let data = settings.data.display();
+            return vec![format!(
+                "the feature level of {data} cannot be read: {error}"
+            )];
+        }
     };
+    let level = level.map(Level).into_iter().chain(stored).min();
     let Some(level) = level.filter(|it| *it < SAFE_DEFAULTS) else {
         return Vec::new();
     };

@@ -1,6 +1,9 @@
 //! Checks the constraints between settings, and derives the values that depend on several of them.
 
-use std::net::SocketAddr;
+use std::{
+    net::SocketAddr,
+    path::{Component, Path, PathBuf},
+};
 
 use chat_objects::Location;
 use chat_proto::limits::Limits;
@@ -181,14 +184,28 @@ fn locations(settings: &Settings, wrong: &mut impl FnMut(&str)) {
                  write an absolute path, or a bucket like s3://bucket/prefix"
             ));
         }
-        let data = std::path::absolute(&settings.data);
-        if key == "backup.url" && data.is_ok_and(|it| folder.starts_with(it)) {
+        if key == "backup.url" && resolved(&folder).starts_with(resolved(&settings.data)) {
             wrong(
                 "`backup.url` is inside the data directory, so the backups would be lost with it: move that \
                  folder to another disk, or use a bucket",
             );
         }
     }
+}
+
+/// The path without links and `..`. Its end need not exist.
+fn resolved(path: &Path) -> PathBuf {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.into());
+    let mut resolved = PathBuf::new();
+    for component in absolute.components() {
+        if component == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(component);
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+    }
+    resolved
 }
 
 fn admin(settings: &Settings, wrong: &mut impl FnMut(&str)) {

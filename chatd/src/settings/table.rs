@@ -125,7 +125,7 @@ settings! {{
     /// if it is missing, and only one process can use it.
     data: PathBuf = "./chatd-data", "", words("a path");
     /// Lets a standalone node start with an empty data directory, although `backup.url` or `media.url` shows an
-    /// earlier store, and lets the image run without a volume.
+    /// earlier store.
     allow_empty_start: bool = "false", "", words("true or false");
     /// Addresses for clients: WebSocket over TCP and QUIC over UDP on the same port. `[::]` also
     /// accepts IPv4, unless an IPv4 address with the same port is listed.

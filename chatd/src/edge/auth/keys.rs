@@ -90,6 +90,11 @@ impl Keys {
         !self.is_empty() && self.usable.iter().all(|key| key.is_own)
     }
 
+    pub(crate) fn kids(&self) -> Vec<&str> {
+        let kids = self.usable.iter().filter_map(|key| key.kid.as_deref());
+        kids.collect()
+    }
+
     /// The keys that may have signed a token with this header.
     pub(super) fn candidates<'a>(
         &'a self,

@@ -58,5 +58,10 @@ fn the_image_refuses_a_data_directory_that_is_on_no_volume() -> Result<()> {
     let mut node = Node::spawn(options.clone())?;
     assert_eq!(node.wait_exit(TIMEOUT)?.code(), Some(1));
     assert_contains!(node.log(), "is on no volume");
-    Node::start_with(options.set(&["allow_empty_start=true"])).map(drop)
+    let mut check = Command::new(binary("chatd")?);
+    check.env_clear().env("CHAT_IN_IMAGE", "1");
+    check.args(["--auto-configure", "--check-config", "--data"]);
+    exits(output(check.arg(node.data()))?, 2, &["is on no volume"])?;
+    options.environment = vec![("CHAT_IN_IMAGE".into(), "".into())];
+    Node::start_with(options).map(drop)
 }

@@ -165,7 +165,7 @@ fn an_upgrade_names_the_setting_that_a_changed_default_needs() -> Result<()> {
     assert_eq!(check_with(&["data=old"])?.0, Some(2));
 
     // The operator's check pod has no data directory, and names the cluster's level.
-    for (level, code) in [("6", 2), ("7", 0)] {
+    for (level, data, code) in [("6", "data", 2), ("7", "data", 0), ("7", "old", 2)] {
         let output = Command::new(binary("chatd")?)
             .current_dir(&folder)
             .args([
@@ -173,6 +173,8 @@ fn an_upgrade_names_the_setting_that_a_changed_default_needs() -> Result<()> {
                 "--config=chatd.yaml",
                 "--require-level",
                 level,
+                "--data",
+                data,
             ])
             .output()?;
         assert_eq!(output.status.code(), Some(code), "{output:?}");
@@ -195,6 +197,39 @@ fn a_relative_location_an_age_that_may_mean_months_and_a_forgeable_issuer_are_mi
         let (code, reasons) = check(folder.path(), &[setting])?;
         assert!(code == Some(2) && reasons.contains(cause), "{reasons}");
     }
+    Ok(())
+}
+
+#[test]
+fn rules_that_no_token_satisfies_and_backups_behind_a_link_into_the_data_are_mistakes() -> Result<()>
+{
+    let folder = complete(7443)?;
+    let root = folder.path().display();
+    fs::create_dir(folder.path().join("store"))?;
+    std::os::unix::fs::symlink("store", folder.path().join("link"))?;
+    for (settings, cause) in [
+        (
+            format!("data=store backup.url={root}/link/new"),
+            "inside the data",
+        ),
+        (
+            format!("backup.url={root}/new/../data/new"),
+            "inside the data",
+        ),
+        ("auth.apps=default=kid:KID".into(), "no token can"),
+        (
+            "auth.apps=default=iss:us auth.issuer=us/".into(),
+            "no token can",
+        ),
+    ] {
+        let (code, reasons) = check(folder.path(), &Vec::from_iter(settings.split(' ')))?;
+        assert!(
+            code == Some(2) && reasons.contains(cause),
+            "{settings}: {reasons}"
+        );
+    }
+    let rotating = ["auth.apps=default=kid:next,default=iss:us"];
+    assert_eq!(check(folder.path(), &rotating)?, (Some(0), String::new()));
     Ok(())
 }
 
