@@ -43,6 +43,7 @@ pub(crate) mod caller;
 mod commit;
 mod corruption;
 mod cuts;
+mod deletions;
 pub(crate) mod erasures;
 mod flusher;
 mod inline_commit;

@@ -29,12 +29,14 @@ use tokio::sync::SetOnce;
 
 use self::lease::{Holder, Kind};
 use self::location::{Access, Location};
+use super::backup_format::manifest::time_of_id;
 use super::backup_jobs;
 use super::destination::{Destination, Source};
 use super::media_place::Place;
 use crate::base::private_dir::PrivateDir;
-use crate::settings::Settings;
+use crate::settings::{Loss, Settings};
 use crate::shards::caller::{Caller, unexpected};
+use crate::shards::erasures;
 
 /// The file with this node's decision, until shard 0 has one. That needs feature level 6.
 const FILE: &str = "PROVENANCE";
@@ -100,6 +102,8 @@ pub(crate) struct Ownership {
     source: Option<Location>,
     /// `restore.url`, unless it is `backup.url` too.
     earlier: Option<Source>,
+    /// The locations that may hold the source's removals. A cluster that goes without those has none.
+    lists: (Option<Source>, Option<Destination>),
     folder: PrivateDir,
     /// The content of [`FILE`].
     uncommitted: ArcSwapOption<Provenance>,
@@ -118,7 +122,11 @@ impl Ownership {
         let uncommitted = uncommitted
             .with_context(|| format!("{} is corrupt", folder.path().join(FILE).display()))?;
         let own = Destination::of(settings)?.map(|it| it.location);
+        let restore = &settings.restore;
+        let needs_lists = restore.repeat_removals && !restore.accept_loss.contains(&Loss::Erasures);
+        let lists = (Source::of(settings)?, Destination::of(settings)?);
         Ok(Self {
+            lists: if needs_lists { lists } else { (None, None) },
             earlier: Source::of(settings)?.filter(|it| Some(&it.location) != own.as_ref()),
             backups: Destination::of(settings)?
                 .map(|it| Location::new("backup.url", lease_s, move || it.objects())),
@@ -146,6 +154,44 @@ impl Ownership {
         };
         let ids = repository.ids(clusters).await;
         ids.is_ok_and(|it| !it.is_empty())
+    }
+
+    /// Whether the source may have deleted removals that this copy has yet to repeat.
+    pub(crate) async fn lacks_removals(&self, copy: &Standing) -> Result<bool> {
+        let of = &copy.provenance;
+        let backup = of
+            .backup
+            .as_deref()
+            .filter(|_| of.source != copy.holder.cluster);
+        let read_ms = of.repeated.as_ref().map(|it| it.read_ms);
+        let Some(needed_ms) = read_ms.or(backup.and_then(time_of_id)) else {
+            return Ok(false);
+        };
+        let repository = match &self.lists {
+            (Some(source), _) if backup.is_some() => source.open()?,
+            (_, Some(destination)) => destination.open()?,
+            _ => return Ok(false),
+        };
+        let sources = BTreeSet::from_iter(copy.holder.ancestors.iter().copied().chain([of.source]));
+        let ids = repository.ids(&Vec::from_iter(sources)).await?;
+        // A cluster deletes the lists that precede its oldest backup.
+        let oldest_ms = ids.iter().filter_map(|it| time_of_id(&it.1)).min();
+        Ok(oldest_ms.is_some_and(|it| it > needed_ms))
+    }
+
+    /// Whether anybody has asked this copy to delete something that can have a file. It records the first such request.
+    pub(crate) async fn note_deletions(copy: &Standing, caller: &Caller) -> Result<bool, Refusal> {
+        let mut users = caller.sessions.removals.deletions.users();
+        if copy.provenance.kept_files_ms != 0 || users.is_empty() {
+            return Ok(copy.provenance.kept_files_ms != 0);
+        }
+        for erasure in erasures::list(caller, 0).await? {
+            users.remove(&erasure.user);
+        }
+        if !users.is_empty() {
+            backup_jobs::update(caller, BackupStep::FilesKept(())).await?;
+        }
+        Ok(!users.is_empty())
     }
 
     /// This node's decision, while shard 0 lacks it.

@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
+    fs, io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -14,7 +14,7 @@ use chat_proto::ids::UserId;
 use chatd_core::base::level::Feature;
 use chatd_core::rpc::service::erasure::{Found, Query};
 use chatd_core::schema::command::backup::RepeatedRemovals;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::private_dir::PrivateDir;
 use crate::object_storage::backup::removals::UNREPEATED;
@@ -40,7 +40,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const BATCH: usize = 4_096;
 /// How long a round waits for a user's shard.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// The file in which a copy keeps its removals until it is promoted.
+/// The shortest pause between two writes of [`WAITING`].
+const SAVE_PAUSE: Duration = Duration::from_millis(100);
+/// The file that keeps the removals until the destination has them.
 const WAITING: &str = "REMOVALS_WAITING";
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
@@ -51,13 +53,48 @@ pub(super) fn saved(data: &Path) -> Result<Vec<Removal>> {
     parsed.with_context(|| format!("{} is corrupt: delete it", data.join(WAITING).display()))
 }
 
+/// Writes the waiting removals to the data directory.
+async fn save(caller: &Caller, data: &Path) -> Result<()> {
+    let (sessions, data) = (Arc::clone(&caller.sessions), data.to_owned());
+    let write = move || {
+        let _saving = sessions.removals.saving.lock();
+        let mut all = sessions.removals.oldest(usize::MAX);
+        if all.is_empty() {
+            // If the file stays, the next start stores its removals again, without effect.
+            return match fs::remove_file(data.join(WAITING)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+                _ => Ok(()),
+            };
+        }
+        // No erasure reaches this file.
+        all.iter_mut().for_each(Removal::clear_texts);
+        Ok(PrivateDir::open(&data)?.replace(WAITING, &serde_json::to_vec(&all)?)?)
+    };
+    tokio::task::spawn_blocking(write).await?
+}
+
+/// Saves the waiting removals whenever they change, so that they outlast a restart.
+pub(super) async fn keep_saving(caller: Caller, data: PathBuf) {
+    let changed = &caller.sessions.removals.changed;
+    loop {
+        changed.notified().await;
+        let began = Instant::now();
+        if let Err(error) = save(&caller, &data).await {
+            tracing::warn!(error = format!("{error:#}"), "{WAITING} cannot be written");
+            changed.notify_one();
+            sleep(RETRY).await;
+        }
+        // A long list takes at most a fifth of the disk's time.
+        sleep(SAVE_PAUSE.max(4 * began.elapsed())).await;
+    }
+}
+
 /// Stores this node's removals for as long as it runs.
 pub(super) async fn follow(
     destination: Destination,
     ownership: Arc<Ownership>,
     caller: Caller,
     metrics: Arc<Metrics>,
-    data: PathBuf,
 ) {
     let recorder = &caller.sessions.removals;
     loop {
@@ -68,7 +105,7 @@ pub(super) async fn follow(
                 "too many removals wait for `backup.url`, so a restore would undo some: take a backup"
             );
         }
-        let stored = store(&destination, &ownership, &caller, &data).await;
+        let stored = store(&destination, &ownership, &caller).await;
         let waiting = stored.as_ref().map_or_else(|_| recorder.count(), |it| *it);
         metrics
             .backups
@@ -94,23 +131,20 @@ pub(super) async fn flush(
     caller: &Caller,
     data: &Path,
 ) {
-    let stored = timeout(FLUSH_TIMEOUT, store(destination, ownership, caller, data)).await;
+    let stored = timeout(FLUSH_TIMEOUT, store(destination, ownership, caller)).await;
+    let is_saved = save(caller, data).await.is_ok();
     if !matches!(stored, Ok(Ok(_))) {
         tracing::warn!(
-            "the last removals are not stored with the backups, so a restore would undo them"
+            is_saved,
+            "the last removals are not stored with the backups, so a restore would undo them until this node runs again"
         );
     }
 }
 
 /// Stores the removals that wait, and returns how many of them still wait for a promotion or for their user's shard.
-async fn store(
-    destination: &Destination,
-    ownership: &Ownership,
-    caller: &Caller,
-    data: &Path,
-) -> Result<usize> {
+async fn store(destination: &Destination, ownership: &Ownership, caller: &Caller) -> Result<usize> {
     let recorder = &caller.sessions.removals;
-    let mut saved = recorder.storing.lock().await;
+    let _storing = recorder.storing.lock().await;
     let (mut left, mut waiting) = (recorder.count(), 0);
     if left == 0 {
         return Ok(0);
@@ -122,13 +156,6 @@ async fn store(
     if let Some(jobs) = jobs.filter(|it| it.oldest_backup_ms != 0) {
         let location = ownership.backups.as_ref();
         if ownership.is_read_only(location, caller).await? {
-            if *saved != left {
-                // No erasure reaches this file.
-                let mut all = recorder.oldest(left);
-                all.iter_mut().for_each(Removal::clear_texts);
-                PrivateDir::open(data)?.replace(WAITING, &serde_json::to_vec(&all)?)?;
-                *saved = left;
-            }
             return Ok(left);
         }
         let repository = destination.open()?;
@@ -162,11 +189,6 @@ async fn store(
     } else {
         // The first backup will have the effects of all earlier removals.
         recorder.forget(left, Vec::new());
-    }
-    *saved = 0;
-    if waiting == 0 {
-        // If the file stays, the next start stores its removals again, without effect.
-        drop(fs::remove_file(data.join(WAITING)));
     }
     Ok(waiting)
 }
@@ -236,7 +258,7 @@ pub(super) async fn repeat(
 }
 
 /// Adds failures to the file that the status reports.
-fn report(data: &Path, failures: &[String]) -> Result<()> {
+pub(super) fn report(data: &Path, failures: &[String]) -> Result<()> {
     if failures.is_empty() {
         return Ok(());
     }

@@ -148,6 +148,10 @@ pub(super) async fn follow(
             }
             let (provenance, is_committed) =
                 (&standing.provenance, ownership.uncommitted().is_none());
+            if role == Role::Copy && standing.is_finalized {
+                // The next round repeats this.
+                drop(Ownership::note_deletions(&standing, &caller).await);
+            }
             let must_erase = provenance.has_erased_files && media.is_on() && is_committed;
             if role == Role::Owner && !provenance.lacks_media && is_committed && !must_erase {
                 // Only in a restored cluster can a promotion ask for another search.
@@ -228,6 +232,10 @@ async fn take_over(
     let source = standing.provenance.source;
     let backup = standing.provenance.backup.as_deref();
     let backup = backup.filter(|_| source != standing.holder.cluster);
+    if ownership.lacks_removals(standing).await? {
+        let gap = "All removals between this cluster's restore and the source's oldest backup: their lists have expired.";
+        removal_list::report(&settings.data, &[gap.to_owned()])?;
+    }
     for repository in repositories(settings)? {
         let earlier = standing.provenance.repeated.as_ref();
         removal_list::repeat(settings, &repository, source, backup, earlier, caller).await?;

@@ -71,6 +71,8 @@ pub(super) async fn open(
         tokio::task::spawn_blocking(move || join.stop()).await?;
         return finished.map(|_| None);
     }
+    // The deletions that a restore has repeated are those of its source.
+    sessions.removals.deletions.clear();
     admin.opened(shards.clone(), topology);
     Ok(Some((shards, join)))
 }
@@ -112,9 +114,10 @@ pub(super) fn spawn_tasks(
             Arc::clone(ownership),
             caller.clone(),
             Arc::clone(metrics),
-            settings.data.clone(),
         );
         tokio::spawn(watchdog.task("removal list", removals));
+        let saving = removal_list::keep_saving(caller.clone(), settings.data.clone());
+        tokio::spawn(watchdog.task("waiting removals", saving));
         let follow = erasure_list::follow(
             destination,
             Arc::clone(ownership),

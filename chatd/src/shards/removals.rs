@@ -10,7 +10,7 @@ use std::{
 };
 
 use chat_proto::{
-    frame::{Body, GroupState, group_change::Kind},
+    frame::{Body, GroupState, Role, group_change::Kind},
     ids::{MsgId, SessionId, UserId},
 };
 use chatd_core::rpc::request::Request;
@@ -24,6 +24,7 @@ use chatd_core::schema::command::sanction::SanctionChange;
 use chatd_core::schema::rows::action::Verb;
 use serde::{Deserialize, Serialize};
 
+use super::deletions::Deletions;
 use crate::base::clock;
 
 const STRIPES: usize = 64;
@@ -38,6 +39,11 @@ const ANSWER_TIMEOUT_MS: u64 = 60_000;
 pub(crate) enum Subject {
     ApiKey(u64),
     Webhook(String),
+    /// A URL that a webhook has had, by its digest.
+    WebhookUrl {
+        name: String,
+        digest: u64,
+    },
     /// The suspension of the app.
     App,
     Tokens {
@@ -54,6 +60,11 @@ pub(crate) enum Subject {
         is_ban: bool,
     },
     Member {
+        group: u64,
+        user: u64,
+    },
+    /// A member has become an owner. That counts only if a removal takes the last owner whom the backup has.
+    Owner {
         group: u64,
         user: u64,
     },
@@ -109,6 +120,9 @@ pub(crate) struct Removal {
     /// Whether the record was stored while its user's shard did not answer. A complete one follows, if the node lasts.
     #[serde(default)]
     pub is_incomplete: bool,
+    /// The member who has set a group's ban or mute, or 0 for the backend.
+    #[serde(default)]
+    pub author: u64,
 }
 
 impl Removal {
@@ -127,6 +141,7 @@ impl Removal {
             is_sign_out: false,
             tokens: Vec::new(),
             is_incomplete: false,
+            author: 0,
         }
     }
 
@@ -235,6 +250,15 @@ impl Removal {
         let mut all: Vec<_> = match Kind::try_from(op.change) {
             Ok(Kind::Removed) => users().map(|it| member(it, false)).collect(),
             Ok(Kind::Added) => users().map(|it| member(it, true)).collect(),
+            Ok(Kind::Role) => {
+                let owner = |user, role| {
+                    Self::new(app, Subject::Owner { group, user }, role != Role::Owner)
+                };
+                op.members
+                    .iter()
+                    .map(|it| owner(it.user, it.role()))
+                    .collect()
+            }
             Ok(Kind::Created) if has_external_id => {
                 let members = users().chain([op.actor]);
                 members.map(|it| member(it, true)).collect()
@@ -242,7 +266,10 @@ impl Removal {
             _ => Vec::new(),
         };
         if let Some((change, user)) = op.sanction.as_ref().zip(users().next()) {
-            all.push(Self::of_sanction(app, Some(group), user, change));
+            all.push(Self {
+                author: if op.by_server { op.author } else { op.actor },
+                ..Self::of_sanction(app, Some(group), user, change)
+            });
         }
         all
     }
@@ -317,9 +344,13 @@ struct Waiting {
 pub(crate) struct Recorder {
     asked: OnceLock<Box<[Mutex<Asked>]>>,
     waiting: Mutex<Waiting>,
-    /// Whoever stores the waiting removals holds this, so that none is stored twice or skipped. It counts those that
-    /// a copy has saved in its data directory.
-    pub storing: tokio::sync::Mutex<usize>,
+    pub deletions: Deletions,
+    /// Whoever stores the waiting removals holds this, so that none is stored twice or skipped.
+    pub storing: tokio::sync::Mutex<()>,
+    /// Whoever saves them in the data directory holds this.
+    pub saving: Mutex<()>,
+    /// Wakes the task that saves them.
+    pub changed: tokio::sync::Notify,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -335,6 +366,7 @@ impl Recorder {
     }
 
     pub(super) fn note_request(&self, request: &Request) {
+        self.deletions.note(request);
         let Some(stripes) = self.asked.get() else {
             return;
         };
@@ -372,12 +404,28 @@ impl Recorder {
                 _ => true,
             }
         });
+        self.add(removals);
+    }
+
+    /// Records the digest of a webhook's new URL, and of the one that it replaces.
+    pub(crate) fn note_url(&self, app: &str, name: &str, old: Option<u64>, new: u64) {
+        if self.asked.get().is_some() && old != Some(new) {
+            let record = |digest| {
+                let name = name.to_owned();
+                Removal::new(app, Subject::WebhookUrl { name, digest }, digest == new)
+            };
+            self.add(old.into_iter().chain([new]).map(record).collect());
+        }
+    }
+
+    fn add(&self, mut removals: Vec<Removal>) {
         let mut waiting = lock(&self.waiting);
         if waiting.removals.len() >= MAX_WAITING {
             waiting.dropped += removals.len();
             return;
         }
         waiting.removals.append(&mut removals);
+        self.changed.notify_one();
     }
 
     /// Forgets the requests that got no answer, and returns how many removals were dropped since the last call.
@@ -404,5 +452,6 @@ impl Recorder {
         let mut waiting = lock(&self.waiting);
         waiting.removals.drain(..count);
         waiting.removals.extend(unfinished);
+        self.changed.notify_one();
     }
 }

@@ -1,22 +1,21 @@
 //! Repeats the revocations, bans and deletions that a restored cluster has forgotten. The server makes each of them.
 
+mod groups;
 mod newer;
+mod server;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
-    frame::{self, Body, target::To},
-    ids::{ConversationId, GroupId, UserId},
-    limits::Limits,
+    frame::{self, Body},
+    ids::UserId,
 };
 use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::replication::router;
-use chatd_core::rpc::request::{GroupRead, Request, ToShard};
-use chatd_core::rpc::service::{Call, erasure};
-use chatd_core::rpc::session::{Origin, ToSession};
+use chatd_core::rpc::request::{Request, ToShard};
+use chatd_core::rpc::service::Call;
 use chatd_core::runtime::dispatch::acting::Actor;
 use chatd_core::schema::command::accounts::{Account, AccountChange, RevokeDevice};
 use chatd_core::schema::command::media::{MediaChange, MediaStep};
@@ -29,11 +28,11 @@ use chatd_core::schema::settings::subscription::Subscription;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::sleep;
 
+use self::server::{as_server, new_op_id};
 use super::apps;
-use super::erasure::SERVER_NAME;
 use crate::base::clock;
-use crate::shards::caller::{Caller, unexpected};
-use crate::shards::erasures;
+use crate::object_storage::ownership::receiver_digest;
+use crate::shards::caller::Caller;
 use crate::shards::removals::{Removal, Subject};
 
 /// The removals that are repeated at once.
@@ -43,8 +42,6 @@ const RETRY: Duration = Duration::from_millis(500);
 const FAULTY_ATTEMPTS: u64 = 5;
 /// A removal that waits for a leader is logged once in so many attempts.
 const ATTEMPTS_PER_LOG: u64 = 20;
-/// The members that one step of a group's deletion removes.
-const STEP_MEMBERS: u32 = 1_000;
 /// The most shards that an operation on a message tries.
 const OPERATION_ATTEMPTS: usize = 3;
 
@@ -54,6 +51,10 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
     let mut newest = BTreeMap::<(String, Subject), Removal>::new();
     for mut record in records {
         let key = (record.app.clone(), record.subject.clone());
+        if let Subject::Member { group, user } = record.subject {
+            // A role ends with its membership.
+            newest.remove(&(record.app.clone(), Subject::Owner { group, user }));
+        }
         if let Some(earlier) = newest.remove(&key) {
             record.endpoints.extend(earlier.endpoints);
         }
@@ -67,6 +68,7 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
         match removal.subject {
             Subject::Group(group)
             | Subject::Member { group, .. }
+            | Subject::Owner { group, .. }
             | Subject::Sanction {
                 group: Some(group), ..
             } => groups.entry(group).or_default().push(removal),
@@ -76,8 +78,12 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
     lists.extend(groups.into_values());
     let repeated = |list: Vec<Removal>| async move {
         let mut failures = Vec::new();
+        let owners = Vec::from_iter(list.iter().filter_map(|it| match it.subject {
+            Subject::Owner { user, .. } => Some(user),
+            _ => None,
+        }));
         for removal in list {
-            failures.extend(until_repeated(caller, &removal).await);
+            failures.extend(until_repeated(caller, &removal, &owners).await);
         }
         failures
     };
@@ -91,7 +97,7 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
 }
 
 /// Returns the description of a failure.
-async fn until_repeated(caller: &Caller, removal: &Removal) -> Option<String> {
+async fn until_repeated(caller: &Caller, removal: &Removal, owners: &[u64]) -> Option<String> {
     let subject = match &removal.subject {
         // The address of a file is a secret.
         Subject::File { user, id, .. } => format!("File {{ user: {user}, id: {id} }}"),
@@ -99,7 +105,7 @@ async fn until_repeated(caller: &Caller, removal: &Removal) -> Option<String> {
     };
     let (app, mut attempts) = (&removal.app, 0);
     loop {
-        let refusal = Box::pin(repeat_one(caller, removal)).await.err()?;
+        let refusal = Box::pin(repeat_one(caller, removal, owners)).await.err()?;
         attempts += 1;
         let may_pass = match refusal.code {
             // The record lacks the name with which the user would have been created.
@@ -119,7 +125,8 @@ async fn until_repeated(caller: &Caller, removal: &Removal) -> Option<String> {
     }
 }
 
-async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
+/// `owners` are those who have become owners of the removal's group.
+async fn repeat_one(caller: &Caller, removal: &Removal, owners: &[u64]) -> Result<(), Refusal> {
     let (app, op_id) = (&removal.app, new_op_id());
     match removal.subject.clone() {
         Subject::ApiKey(id) => {
@@ -131,19 +138,17 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
             caller.call(SYSTEM, call).await.map(drop)
         }
         Subject::Webhook(name) => {
-            if newer::has_webhook(caller, removal, &name).await? {
-                return Ok(());
+            let is_deleted = |it: &Endpoint| removal.endpoints.contains(&it.id);
+            delete_webhook(caller, app, &name, is_deleted)
+                .await
+                .map(drop)
+        }
+        Subject::WebhookUrl { name, digest } => {
+            if delete_webhook(caller, app, &name, |it| receiver_digest(&it.url) == digest).await? {
+                let lost = "the webhook is deleted, because its URL was replaced after the backup: set it again";
+                return Err(Refusal::new(Code::Conflict, lost));
             }
-            let change = WebhookChange {
-                endpoint: Endpoint {
-                    app: app.clone(),
-                    name,
-                    ..Endpoint::default()
-                },
-                delete: true,
-                ..WebhookChange::default()
-            };
-            caller.call(SYSTEM, Call::Webhook(change)).await.map(drop)
+            Ok(())
         }
         Subject::App => suspend(caller, app).await,
         Subject::Tokens { user } => {
@@ -155,9 +160,12 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
             group,
             user,
             is_ban,
-        } => sanction(caller, removal, group, user, is_ban).await,
-        Subject::Member { group, user } => remove_member(caller, removal, group, user).await,
-        Subject::Group(group) => delete_group(caller, removal, group).await,
+        } => sanction(caller, removal, owners, group, user, is_ban).await,
+        Subject::Member { group, user } => {
+            groups::remove_member(caller, removal, owners, (group, user)).await
+        }
+        Subject::Owner { .. } => Ok(()),
+        Subject::Group(group) => groups::delete_group(caller, removal, group).await,
         Subject::Message {
             user,
             conversation,
@@ -194,8 +202,29 @@ async fn repeat_one(caller: &Caller, removal: &Removal) -> Result<(), Refusal> {
     }
 }
 
-fn new_op_id() -> Bytes {
-    uuid::Uuid::now_v7().into_bytes().to_vec().into()
+/// Deletes the webhook with this name if it `is_meant`, and returns whether it was.
+async fn delete_webhook(
+    caller: &Caller,
+    app: &str,
+    name: &str,
+    is_meant: impl Fn(&Endpoint) -> bool,
+) -> Result<bool, Refusal> {
+    let found = newer::find_webhook(caller, app, name).await?;
+    let Some(Endpoint { id, app, name, .. }) = found.filter(is_meant) else {
+        return Ok(false);
+    };
+    let change = WebhookChange {
+        endpoint: Endpoint {
+            id,
+            app,
+            name,
+            ..Endpoint::default()
+        },
+        delete: true,
+        ..WebhookChange::default()
+    };
+    caller.call(SYSTEM, Call::Webhook(change)).await?;
+    Ok(true)
 }
 
 async fn revoke_device(
@@ -214,8 +243,8 @@ async fn revoke_device(
     };
     change_account(caller, removal, user, AccountChange::RevokeDevice(revoke)).await?;
     if removal.is_incomplete || !has_tokens && !removal.tokens.is_empty() {
-        let valid = "the device's tokens may still be valid: revoke all tokens of the user";
-        return Err(Refusal::new(Code::Unsupported, valid));
+        let partly = "the device is revoked, but its tokens may still be valid: revoke all tokens of the user";
+        return Err(Refusal::new(Code::Conflict, partly));
     }
     Ok(())
 }
@@ -236,6 +265,7 @@ async fn suspend(caller: &Caller, app: &str) -> Result<(), Refusal> {
 async fn sanction(
     caller: &Caller,
     removal: &Removal,
+    owners: &[u64],
     group: Option<u64>,
     user: u64,
     ban: bool,
@@ -245,156 +275,24 @@ async fn sanction(
         return Ok(());
     }
     let duration_seconds = u32::try_from(left_ms.div_ceil(1_000)).unwrap_or(u32::MAX);
-    let reason = removal.reason.clone();
-    let Some(group) = group else {
-        let change = SanctionChange {
+    if let Some(group) = group {
+        return groups::sanction(
+            caller,
+            removal,
+            owners,
+            (group, user),
             ban,
             duration_seconds,
-            reason,
-            ..SanctionChange::default()
-        };
-        return change_account(caller, removal, user, AccountChange::Sanction(change)).await;
-    };
-    let id = group_id(group)?;
-    let removes = ban && is_member(caller, &removal.app, id, user).await?;
-    if newer::has_group(caller, removal, id).await?
-        || removes && newer::has_member(caller, removal, id, user).await?
-    {
-        return Ok(());
+        )
+        .await;
     }
-    let sanction = frame::GroupSanction {
+    let change = SanctionChange {
         ban,
         duration_seconds,
-        reason,
-        ..group_sanction(group, user)
+        reason: removal.reason.clone(),
+        ..SanctionChange::default()
     };
-    with_successor(
-        caller,
-        &removal.app,
-        id,
-        user,
-        Body::GroupSanction(sanction),
-    )
-    .await
-}
-
-fn group_sanction(group: u64, user: u64) -> frame::GroupSanction {
-    frame::GroupSanction {
-        op_id: new_op_id(),
-        group,
-        user: Some(frame::Target {
-            to: Some(To::User(user)),
-        }),
-        ban: true,
-        ..frame::GroupSanction::default()
-    }
-}
-
-fn group_id(id: u64) -> Result<GroupId, Refusal> {
-    ConversationId(id).group().ok_or_else(unexpected)
-}
-
-/// Reads a group as this user, or as the server if that is 0.
-async fn read_group(
-    caller: &Caller,
-    app: &str,
-    group: GroupId,
-    user: u64,
-    read: GroupRead,
-) -> Result<Body, Refusal> {
-    let map = caller.map();
-    let build = |origin| {
-        let request = Request::ReadGroup {
-            origin,
-            user: UserId(user),
-            app: app.to_owned(),
-            group,
-            read: read.clone(),
-        };
-        Ok(ToShard::new(&map, router::of_group(&map, group), request))
-    };
-    caller.frame(build).await
-}
-
-async fn is_member(caller: &Caller, app: &str, group: GroupId, user: u64) -> Result<bool, Refusal> {
-    match read_group(caller, app, group, user, GroupRead::State).await {
-        Err(refusal) if matches!(refusal.code, Code::NotMember | Code::NotFound) => Ok(false),
-        read => read.map(|_| true),
-    }
-}
-
-async fn remove_member(
-    caller: &Caller,
-    removal: &Removal,
-    group: u64,
-    user: u64,
-) -> Result<(), Refusal> {
-    let (app, id) = (&removal.app, group_id(group)?);
-    let is_member = is_member(caller, app, id, user).await?;
-    if !is_member && removal.by_ban
-        || newer::has_group(caller, removal, id).await?
-        || is_member && newer::has_member(caller, removal, id, user).await?
-    {
-        return Ok(());
-    }
-    if !removal.by_ban {
-        let remove = frame::GroupRemove {
-            op_id: new_op_id(),
-            group,
-            members: vec![user],
-        };
-        if is_member {
-            return with_successor(caller, app, id, user, Body::GroupRemove(remove)).await;
-        }
-        // The user has joined after the backup. Before feature level 7, no removal keeps a user out.
-        if caller.check_feature(Feature::Removals).is_ok() {
-            let salt = rand::random();
-            as_server(caller, app, |it, origin| {
-                it.bar_join(remove.clone(), origin, salt)
-            })
-            .await?;
-        }
-        return Ok(());
-    }
-    // Unlike a removal, a short ban lets the user join again. A ban that still holds has a record of its own.
-    let ban = frame::GroupSanction {
-        duration_seconds: 1,
-        ..group_sanction(group, user)
-    };
-    with_successor(caller, app, id, user, Body::GroupSanction(ban)).await?;
-    let lift = frame::GroupSanction {
-        lift: true,
-        ..group_sanction(group, user)
-    };
-    change_group(caller, app, Body::GroupSanction(lift)).await
-}
-
-/// Makes a change that may remove a user. The last owner first gets a successor, as in an erasure.
-async fn with_successor(
-    caller: &Caller,
-    app: &str,
-    group: GroupId,
-    user: u64,
-    change: Body,
-) -> Result<(), Refusal> {
-    let refusal = match change_group(caller, app, change.clone()).await {
-        Err(refusal) if refusal.code == Code::LastOwner => refusal,
-        changed => return changed,
-    };
-    let user = UserId(user);
-    let query = erasure::Query::Successor { group, user };
-    let found = erasures::ask_home(caller, group.key(), query).await?;
-    if found.successor == 0 {
-        return Err(refusal);
-    }
-    let role = frame::GroupRole {
-        op_id: new_op_id(),
-        group: group.0,
-        member: found.successor,
-        role: frame::Role::Owner.into(),
-    };
-    change_group(caller, app, Body::GroupRole(role)).await?;
-    change_group(caller, app, change).await
+    change_account(caller, removal, user, AccountChange::Sanction(change)).await
 }
 
 async fn change_account(
@@ -420,59 +318,6 @@ async fn change_account(
         ))
     };
     caller.request(build).await.map(drop)
-}
-
-/// Submits the request that `build` makes in the server's name.
-async fn as_server(
-    caller: &Caller,
-    app: &str,
-    build: impl Fn(Actor<'_>, Origin) -> Result<ToShard, Refusal>,
-) -> Result<ToSession, Refusal> {
-    let (map, limits, level) = (
-        caller.map(),
-        Limits::default(),
-        caller.shards.peers().level(),
-    );
-    let actor = || Actor::new(app, SERVER_NAME, &limits, &map, level);
-    caller.request(|origin| build(actor(), origin)).await
-}
-
-async fn change_group(caller: &Caller, app: &str, frame: Body) -> Result<(), Refusal> {
-    let salt = rand::random();
-    let changed = as_server(caller, app, |it, origin| {
-        it.group_op(frame.clone(), origin, salt)
-    });
-    changed.await.map(drop)
-}
-
-async fn delete_group(caller: &Caller, removal: &Removal, id: u64) -> Result<(), Refusal> {
-    let (app, group) = (&removal.app, group_id(id)?);
-    loop {
-        let read = GroupRead::Members {
-            cursor: Bytes::new(),
-            limit: STEP_MEMBERS,
-        };
-        let Body::MembersPage(page) = read_group(caller, app, group, 0, read).await? else {
-            return Err(unexpected());
-        };
-        if newer::has_group(caller, removal, group).await? {
-            return Ok(());
-        }
-        let members = page.members.iter().map(|it| it.user).collect();
-        let remove = frame::GroupRemove {
-            op_id: new_op_id(),
-            group: id,
-            members,
-        };
-        let salt = rand::random();
-        let deleted = as_server(caller, app, |it, origin| {
-            it.delete_group(&remove, origin, salt)
-        });
-        let is_empty = matches!(deleted.await?, ToSession::Answer { body: Body::GroupState(it), .. } if it.members == 0);
-        if is_empty || page.members.is_empty() {
-            return Ok(());
-        }
-    }
 }
 
 async fn delete_message(

@@ -26,6 +26,7 @@ use utoipa::ToSchema;
 use super::access::{Access, WEBHOOKS_READ, WEBHOOKS_WRITE};
 use super::error::Error;
 use super::input::{self, Context, Page, PageQuery};
+use crate::object_storage::ownership::receiver_digest;
 use crate::shards::caller::{Caller, unexpected};
 use crate::workers::webhooks::payload::{self, EventType};
 use crate::workers::webhooks::signature;
@@ -255,7 +256,15 @@ pub(super) async fn put_webhook(
         keep_secret: update.secret.is_none(),
         keep_fails_closed,
     };
+    let mut old = endpoints(&context).await?.into_iter();
+    let old = old.find(|it| it.name == change.endpoint.name);
     let endpoint = commit(&context, change).await?.ok_or_else(unexpected)?;
+    let digest = |it: &Endpoint| receiver_digest(&it.url);
+    let (recorder, old) = (
+        &context.api.caller.sessions.removals,
+        old.as_ref().map(digest),
+    );
+    recorder.note_url(&endpoint.app, &endpoint.name, old, digest(&endpoint));
     let secret = Some(signature::show_secret(&endpoint.secret));
     Ok(Json(Webhook {
         secret,

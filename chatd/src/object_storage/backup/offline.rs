@@ -71,7 +71,8 @@ pub async fn verify_backup(settings: &Settings, id: Option<&str>) -> Result<Stri
     let cluster = found.cluster;
     let manifest = found.manifest?;
     let progress = Progress::new(&id, manifest.bytes());
-    let mut verification = Verification::begin(&repository, cluster, Some(NAMED_FILES)).await?;
+    let mut verification =
+        Verification::begin(&repository, cluster, Some(&id), Some(NAMED_FILES)).await?;
     verification.select(manifest.all_lists());
     while let Some(bytes) = verification.next().await? {
         progress.advance(bytes);

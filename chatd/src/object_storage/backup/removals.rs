@@ -3,7 +3,7 @@
 //! Every node adds objects to `<cluster>/removals/<day>/`, each named by its time and its hash. An object is deleted
 //! once it is older than every backup.
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use chatd_core::schema::command::backup::{Backups, RepeatedRemovals};
 use chatd_core::schema::rows::keys;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -14,7 +14,7 @@ use crate::base::clock;
 use crate::object_storage::backup_format::encryption::Envelope;
 use crate::object_storage::backup_format::layout;
 use crate::object_storage::backup_format::manifest::time_of_id;
-use crate::object_storage::repository::{REQUESTS, Repository};
+use crate::object_storage::repository::{REQUESTS, Repository, Unusable};
 use crate::settings::Loss;
 use crate::shards::removals::Removal;
 
@@ -108,7 +108,8 @@ impl Repository {
         path: &Path,
         bytes: &[u8],
     ) -> Result<Vec<Removal>> {
-        let corrupt = || anyhow!("the list of removals {path} is corrupt");
+        let corrupt =
+            || anyhow::Error::new(Unusable(format!("the list of removals {path} is corrupt")));
         let hash = path.filename().and_then(parse_name).map(|it| it.1);
         let object: Object = serde_json::from_slice(bytes)
             .ok()

@@ -135,7 +135,12 @@ impl Schedule<'_> {
         repository
             .complete_erasures(self.caller, jobs, &erasures)
             .await?;
-        let mut done = Verification::begin(repository, cluster, None).await?;
+        let newest = repository
+            .ordered_ids(&[cluster])
+            .await?
+            .pop()
+            .map(|it| it.1);
+        let mut done = Verification::begin(repository, cluster, newest.as_deref(), None).await?;
         let mut shard = u16::try_from(jobs.verified.as_ref().map_or(0, |it| it.next_shard))?;
         let mut pace = Pace::new(self.destination.bytes_per_second);
         let mut recorded = Instant::now();

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::contents::{Kind, List};
 use super::upload::{Pace, REPORT_INTERVAL};
 use crate::object_storage::backup_format::layout::{self, Piece};
+use crate::object_storage::backup_format::manifest::time_of_id;
 use crate::object_storage::backup_jobs;
 use crate::object_storage::repository::{Repository, Unusable};
 use crate::shards::caller::Caller;
@@ -68,10 +69,11 @@ pub(super) struct Verification<'a> {
 }
 
 impl<'a> Verification<'a> {
-    /// Checks the erasures. Without `whole_addresses`, the error names a few media files, and no secret.
+    /// Checks the erasures, and the removals since `backup`. Without `whole_addresses`, the error names a few media files, and no secret.
     pub(super) async fn begin(
         repository: &'a Repository,
         cluster: u64,
+        backup: Option<&str>,
         whole_addresses: Option<usize>,
     ) -> Result<Self> {
         let files = Files {
@@ -91,6 +93,9 @@ impl<'a> Verification<'a> {
             last_damaged: None,
         };
         verification.count_fault(repository.erasures(cluster).await)?;
+        if let Some(backup_ms) = backup.and_then(time_of_id) {
+            verification.count_fault(repository.removals(cluster, backup_ms, None).await)?;
+        }
         Ok(verification)
     }
 
@@ -203,7 +208,8 @@ pub(super) async fn run(
 ) -> Result<()> {
     let found = repository.find(&job.backup).await?;
     let manifest = found.manifest?;
-    let mut verification = Verification::begin(repository, found.cluster, None).await?;
+    let mut verification =
+        Verification::begin(repository, found.cluster, Some(&found.id), None).await?;
     verification.select(manifest.all_lists());
     let mut progress = ShardProgress {
         total_bytes: manifest.bytes(),

@@ -75,12 +75,12 @@ impl Media {
     }
 
     /// A lower bound on the deleted files and those of `erased` users that the storage still has. A shard shows only its
-    /// first page of deleted files, so a full page counts whether or not the storage has those.
+    /// first page of deleted files, so a full page counts as at least one file.
     pub(crate) async fn count_deleted(&self, erased: BTreeSet<u64>) -> Result<usize, Refusal> {
         let Some(store) = &self.store else {
             return Ok(0);
         };
-        let (mut deleted, mut counted) = (BTreeSet::new(), BTreeSet::new());
+        let (mut deleted, mut counted, mut has_more) = (BTreeSet::new(), BTreeSet::new(), false);
         for shard in Vec::from_iter(self.caller.shards.walk_order()) {
             for query in [MediaQuery::Due, MediaQuery::UsedUntil(ENDED_MS)] {
                 let read = self.caller.call(shard, Call::Read(Query::Media(query)));
@@ -88,12 +88,8 @@ impl Media {
                     return Err(unexpected());
                 };
                 let gone = rows.files.iter().filter(|it| self.is_gone(it));
-                let gone = gone.map(MediaFile::address);
-                if rows.files.len() == PAGE_FILES {
-                    counted.extend(gone);
-                } else {
-                    deleted.extend(gone);
-                }
+                deleted.extend(gone.map(MediaFile::address));
+                has_more |= rows.files.len() == PAGE_FILES;
             }
         }
         let users = deleted.iter().map(|it| it.user).chain(erased.clone());
@@ -105,7 +101,7 @@ impl Media {
                 counted.insert(address);
             }
         }
-        Ok(counted.len())
+        Ok(counted.len().max(has_more.into()))
     }
 
     async fn is_kept(&self, address: Address) -> Result<bool, Refusal> {

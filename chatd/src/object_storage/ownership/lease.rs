@@ -121,7 +121,7 @@ impl Lease {
         self.renewed_ms < self.horizon_ms()
     }
 
-    fn has_terms_of(&self, other: &Self) -> bool {
+    fn has_content_of(&self, other: &Self) -> bool {
         self.holder == other.holder
             && (self.duration_s, self.has_backups, self.term)
                 == (other.duration_s, other.has_backups, other.term)
@@ -137,7 +137,7 @@ impl Lease {
                 .await
                 .ok()
                 .and_then(|it| serde_json::from_slice(&it).ok())
-                .is_some_and(|it| self.has_terms_of(&it));
+                .is_some_and(|it| self.has_content_of(&it));
         if !is_stored {
             let json = serde_json::to_vec(self).expect("texts and numbers");
             let Err(error) = store.put(&path, json.into()).await else {

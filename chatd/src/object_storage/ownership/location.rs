@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use arc_swap::ArcSwapOption;
 use chat_objects::{ErrorKind, Objects, StoreError};
 use tokio::{sync::Mutex, time::Instant};
@@ -76,6 +76,28 @@ fn own_term<'a>(leases: impl Iterator<Item = &'a Lease>, own: &Holder) -> Option
     owned.map(|it| it.term).max()
 }
 
+/// An owner keeps its term, and a newly restored one takes the highest. A source that merely lacks its lease does not.
+fn choose_term(leases: &BTreeMap<String, Lease>, of: &Standing, takes_over: bool) -> u32 {
+    let own = &of.holder;
+    if let Some(term) = own_term(leases.values(), own).filter(|_| !takes_over) {
+        return term;
+    }
+    let owners = leases
+        .values()
+        .filter(|it| it.kind != Kind::Copy && own.is_related(&it.holder));
+    let has_descendant = owners
+        .clone()
+        .any(|it| it.holder.ancestors.contains(&own.cluster));
+    let source = of.provenance.source;
+    let term = if takes_over || source == own.cluster || source != 0 && !has_descendant {
+        owners.map(|it| it.term.saturating_add(1)).max()
+    } else {
+        let earlier = owners.filter(|it| it.holder.cluster == own.cluster);
+        earlier.map(|it| it.term).max()
+    };
+    term.unwrap_or(0)
+}
+
 impl Location {
     pub(super) fn new(
         setting: &'static str,
@@ -128,20 +150,26 @@ impl Location {
         self.write_lease(of, false).await
     }
 
-    /// Writes the lease. It keeps its term, unless it is an owner's first one or `takes_over`.
-    pub(super) async fn write_lease(&self, of: &Standing, takes_over: bool) -> Result<()> {
+    /// Gives the lease the highest term.
+    pub(super) async fn take_over(&self, of: &Standing) -> Result<()> {
+        self.write_lease(of, true).await?;
+        *self.looked.lock().await = None;
+        ensure!(
+            self.access(of).await?.successors.is_empty(),
+            "`{}` has kept this cluster's old lease: allow overwrites in its folder `owners`, and repeat this",
+            self.setting
+        );
+        Ok(())
+    }
+
+    async fn write_lease(&self, of: &Standing, takes_over: bool) -> Result<()> {
         let (objects, mut lease) = (self.objects()?, self.lease(of));
         if lease.kind != Kind::Copy {
             let all = match Lease::read_all(&objects, &Holder::default()).await {
                 Err(error) if error.kind == ErrorKind::Credentials => BTreeMap::new(),
                 read => self.checked(read)?,
             };
-            let owners = all
-                .values()
-                .filter(|it| it.kind != Kind::Copy && of.holder.is_related(&it.holder));
-            let next = owners.map(|it| it.term.saturating_add(1)).max();
-            let own = own_term(all.values(), &of.holder).filter(|_| !takes_over);
-            lease.term = own.or(next).unwrap_or(0);
+            lease.term = choose_term(&all, of, takes_over);
         }
         self.checked(lease.write(&objects).await)
     }

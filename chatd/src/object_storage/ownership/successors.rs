@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::lease::Kind;
-use super::location::Location;
+use super::location::{Access, Location};
 use super::{Ownership, Standing};
 use crate::shards::caller::Caller;
 
@@ -18,6 +18,11 @@ use crate::shards::caller::Caller;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after shard 0 has not answered.
 const RETRY: Duration = Duration::from_millis(250);
+
+/// Whether any location shows a running successor. One that does not answer changes nothing.
+fn is_replaced(mut looked: impl Iterator<Item = Option<Access>>, was_replaced: bool) -> bool {
+    looked.any(|it| it.map_or(was_replaced, |it| it.has_live_successor))
+}
 
 impl Ownership {
     /// Whether this node may send webhooks and pushes, as far as a successor is concerned.
@@ -41,11 +46,8 @@ impl Ownership {
                 .own_locations()
                 .filter(|_| standing.kind() != Kind::Copy);
             let looks = Vec::from_iter(locations.map(|it| timeout(TIMEOUT, it.access(&standing))));
-            // A location that does not answer changes nothing.
-            let is_replaced = join_all(looks).await.into_iter().any(|it| match it {
-                Ok(Ok(access)) => access.has_live_successor,
-                _ => was_replaced,
-            });
+            let looked = join_all(looks).await.into_iter();
+            let is_replaced = is_replaced(looked.map(|it| it.ok()?.ok()), was_replaced);
             if is_replaced && !was_replaced {
                 tracing::warn!(
                     "a restored cluster has replaced this one, which therefore sends no webhooks or pushes: stop the one \
@@ -69,8 +71,16 @@ impl Ownership {
             lost.extend((!access.successors.is_empty()).then_some(location));
         }
         for location in lost {
-            location.write_lease(of, true).await?;
+            location.take_over(of).await?;
         }
         Ok(true)
+    }
+}
+
+#[test]
+fn a_location_that_does_not_answer_neither_pauses_nor_resumes_the_deliveries() {
+    for was_replaced in [false, true] {
+        let looked = [Some(Access::default()), None];
+        assert_eq!(is_replaced(looked.into_iter(), was_replaced), was_replaced);
     }
 }

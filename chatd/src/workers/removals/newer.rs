@@ -5,19 +5,42 @@
 use chat_proto::{
     error::Refusal,
     frame::{Body, Event, event::What, group_change::Kind},
-    ids::{GroupId, MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId},
+    ids::{GroupId, MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId, UserId},
     limits::PAGE,
 };
 use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::replication::router;
 use chatd_core::rpc::page::HistoryFrom;
-use chatd_core::rpc::request::GroupRead;
+use chatd_core::rpc::request::{GroupRead, Request, ToShard};
 use chatd_core::rpc::service::{Call, Query, Reply};
+use chatd_core::schema::command::queues::Endpoint;
 use chatd_core::schema::rows::directory::List;
 use chatd_core::schema::settings::subscription::Subscription;
 
-use super::read_group;
 use crate::shards::caller::{Caller, unexpected};
 use crate::shards::removals::Removal;
+
+/// Reads a group as this user, or as the server if that is 0.
+pub(super) async fn read_group(
+    caller: &Caller,
+    app: &str,
+    group: GroupId,
+    user: u64,
+    read: GroupRead,
+) -> Result<Body, Refusal> {
+    let map = caller.map();
+    let build = |origin| {
+        let request = Request::ReadGroup {
+            origin,
+            user: UserId(user),
+            app: app.to_owned(),
+            group,
+            read: read.clone(),
+        };
+        Ok(ToShard::new(&map, router::of_group(&map, group), request))
+    };
+    caller.frame(build).await
+}
 
 /// The id of the removal's event, or else the lowest id of its time.
 fn id_of(removal: &Removal) -> MsgId {
@@ -34,19 +57,19 @@ fn time_of(removal: &Removal) -> u64 {
     removal.unix_ms.min(id_of(removal).unix_ms())
 }
 
-/// Whether the webhook with this name is none of those that were deleted.
-pub(super) async fn has_webhook(
+/// The webhook with this name. Its id and its URL tell whether it is newer.
+pub(super) async fn find_webhook(
     caller: &Caller,
-    removal: &Removal,
+    app: &str,
     name: &str,
-) -> Result<bool, Refusal> {
+) -> Result<Option<Endpoint>, Refusal> {
     let read = caller.call(SYSTEM, Call::Read(Query::Endpoints)).await?;
     let Reply::Endpoints { endpoints, .. } = read else {
         return Err(unexpected());
     };
     Ok(endpoints
-        .iter()
-        .any(|it| it.app == removal.app && it.name == name && !removal.endpoints.contains(&it.id)))
+        .into_iter()
+        .find(|it| it.app == app && it.name == name))
 }
 
 /// Whether the group was created after the removal.

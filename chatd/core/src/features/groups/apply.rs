@@ -140,7 +140,8 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
             !mls::apply::commit::apply(&operation, op.mls.as_ref(), &mut plan.row, changes)?;
     }
     if let Some((target, change)) = op.members.first().zip(op.sanction.as_ref()) {
-        let (row, author) = (&mut plan.row, (!op.by_server).then_some(actor));
+        let repeated = (op.author != 0).then_some(UserId(op.author));
+        let (row, author) = (&mut plan.row, (!op.by_server).then_some(actor).or(repeated));
         moderation::apply::sanctions::in_group(shard, row, target, change, author, changes)?;
     }
     if op.bars_join {

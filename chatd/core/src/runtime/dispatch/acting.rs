@@ -178,19 +178,6 @@ impl<'a> Actor<'a> {
         self.to_home(op, origin, salt)
     }
 
-    /// The request that keeps users who are no members from joining, as after a removal. It needs [`Feature::Removals`].
-    pub fn bar_join(
-        &self,
-        remove: frame::GroupRemove,
-        origin: Origin,
-        salt: [u8; 16],
-    ) -> Result<ToShard, Refusal> {
-        let frame = Body::GroupRemove(remove);
-        let mut op = groups::request::group_op(frame, &self.identity, self.limits)?;
-        op.bars_join = true;
-        self.to_home(op, origin, salt)
-    }
-
     /// Like `group_op`, for a change that an erasure makes. It does not end the import of its group.
     pub fn erasure_op(
         &self,

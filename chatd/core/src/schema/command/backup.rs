@@ -207,7 +207,7 @@ pub struct Provenance {
     /// A promotion clears it.
     #[prost(bool, tag = "13")]
     pub source_may_run: bool,
-    /// When an erasure last kept a file that no row names, or 0.
+    /// When an erasure last kept a file that no row names, or 0. In a copy it is the time of its own first deletion.
     #[prost(uint64, tag = "14")]
     pub kept_files_ms: u64,
     /// The newest `url_revision` of the source's webhooks. `receivers` has no room for those that have one.

@@ -96,6 +96,12 @@ pub struct GroupOp {
     /// The removal names users who are no members. It makes no event, and only keeps them from joining.
     #[prost(bool, tag = "110")]
     pub bars_join: bool,
+    /// The removal may take the last owner, because a restore lacks the owners who came later.
+    #[prost(bool, tag = "111")]
+    pub may_orphan: bool,
+    /// The member whose ban or mute a restore repeats, or 0.
+    #[prost(fixed64, tag = "112")]
+    pub author: u64,
 }
 
 /// An outbox entry that delivers a group message to the members in the destination shard.
@@ -265,7 +271,7 @@ impl GroupOp {
             .then_some(Feature::PublicTexts),
             self.follows_import.then_some(Feature::Backend),
             self.continues_deletion.then_some(Feature::KeyedDeletion),
-            self.bars_join.then_some(Feature::Removals),
+            (self.bars_join || self.may_orphan || self.author != 0).then_some(Feature::Removals),
         ]
         .into_iter()
         .flatten()

@@ -135,7 +135,8 @@ pub(super) async fn backup_status(
     report.lacks_removals = has_lines(UNREPEATED);
     report.lacks_restored_files = has_lines(MISSING_MEDIA);
     report.skipped_erasures = standing.provenance.skipped_erasures;
-    report.kept_files_ms = Some(standing.provenance.kept_files_ms).filter(|it| *it > 0);
+    report.kept_files_ms = Some(standing.provenance.kept_files_ms)
+        .filter(|it| *it > 0 && report.role != ClusterRole::Copy);
     let is_read_only = ownership.is_read_only(ownership.backups.as_ref(), &caller);
     // The operator starts a new cluster's first backup if this report names no other cluster.
     let (is_read_only, _) = tokio::join!(

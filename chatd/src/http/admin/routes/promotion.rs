@@ -1,6 +1,6 @@
 //! `/v1/promote`: makes a cluster the owner of the locations and receivers that it shares with related clusters.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{BackupReport, ErrorCode, PromoteRequest};
@@ -14,7 +14,7 @@ use crate::http::admin::error::ApiError;
 use crate::http::admin::state::Admin;
 use crate::object_storage::backup_format::manifest::time_of_id;
 use crate::object_storage::backup_jobs;
-use crate::object_storage::ownership::Standing;
+use crate::object_storage::ownership::{Ownership, Standing};
 use crate::shards::caller::Caller;
 use crate::shards::erasures;
 use crate::workers::erasure::Eraser;
@@ -25,7 +25,7 @@ use crate::workers::erasure::Eraser;
     (status = BAD_REQUEST, description = "The body is not valid.", body = String),
     (status = BAD_GATEWAY, description = "The source's lease cannot be read.", body = String),
     (status = OK, description = "The role and the jobs.", body = BackupReport),
-    (status = CONFLICT, description = "The cluster is not finalized, is a copy that has deleted files of its source, or is no copy and a related cluster has a lease that has not expired.", body = String),
+    (status = CONFLICT, description = "The cluster is not finalized, is a copy that has deleted files of its source or is older than all of its backups, or is no copy and a related cluster has a lease that has not expired.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
 ))]
 pub(super) async fn promote(
@@ -57,6 +57,13 @@ pub(super) async fn promote(
             ));
         }
         let role = standing.provenance.role();
+        if role == Role::Copy && read(ownership.lacks_removals(&standing)).await? {
+            return Err(conflict(
+                "all backups of the source are newer than this copy, so the revocations and bans in between are no longer \
+                 listed: restore again from the newest backup. To go on without them, set `restore.repeat_removals: false`"
+                    .into(),
+            ));
+        }
         if role == Role::Copy
             && !request.delete_files
             && let count @ 1.. = read(count_deleted_files(&admin, &standing, &caller)).await?
@@ -95,6 +102,15 @@ async fn count_deleted_files(
     {
         return Ok(0);
     }
+    // The restore has repeated the earlier erasures and deletions, which are no tests.
+    let read_ms = copy.provenance.repeated.as_ref().map(|it| it.read_ms);
+    let backup_ms = copy.provenance.backup.as_deref().and_then(time_of_id);
+    let since_ms = read_ms.or(backup_ms).unwrap_or(0);
+    let erasures = erasures::list(caller, 0).await?;
+    let erased = BTreeSet::from_iter(erasures.iter().filter_map(|it| it.user_since(since_ms)));
+    if erased.is_empty() && !Ownership::note_deletions(copy, caller).await? {
+        return Ok(0);
+    }
     let Some(media) = admin.media.get() else {
         anyhow::bail!("the node is starting: try again");
     };
@@ -106,10 +122,5 @@ async fn count_deleted_files(
         file_sweep::sweep(&cluster, &shards, false).await?;
         drain(&cluster).await?;
     }
-    let backup_ms = copy.provenance.backup.as_deref().and_then(time_of_id);
-    let erasures = erasures::list(caller, 0).await?;
-    let erased = erasures
-        .iter()
-        .filter_map(|it| it.user_since(backup_ms.unwrap_or(0)));
-    Ok(media.count_deleted(erased.collect()).await?)
+    Ok(media.count_deleted(erased).await?)
 }

@@ -8,7 +8,9 @@ use chat_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{SHORT_LEASE, erase, files_below, manual::Manual, media::upload, with_api};
+use super::{
+    REPLACEMENT, SHORT_LEASE, erase, files_below, manual::Manual, media::upload, with_api,
+};
 use crate::apps::backend::{Endpoint, message, text};
 use crate::apps::json_client::User;
 
@@ -40,11 +42,14 @@ fn a_copy_that_has_deleted_messages_with_files_is_not_promoted_by_default() -> R
     manual.run(&source, "chatctl backup create")?;
     source.kill();
 
-    let (copy, api) = with_api(copy)?;
+    let (mut copy, api) = with_api(copy)?;
     let promote = manual.commands("Promote a copy");
     let conversation = format!("/users/ann/conversations/{}", text(&first.0));
     let sent = format!("{conversation}/messages/{}", text(&first.1));
     api.ok("DELETE", &sent, Value::Null);
+    manual.fails(&copy, &promote, 1, "has deleted 1 or more")?;
+    copy.kill();
+    copy.restart()?;
     manual.fails(&copy, &promote, 1, "has deleted 1 or more")?;
     api.ok(
         "DELETE",
@@ -54,6 +59,37 @@ fn a_copy_that_has_deleted_messages_with_files_is_not_promoted_by_default() -> R
     manual.fails(&copy, &promote, 1, "has deleted 2 or more")?;
     ensure!(files(&members) == 2);
     Ok(())
+}
+
+#[test]
+fn the_deletions_of_a_source_that_has_left_their_bytes_do_not_delay_a_recovery() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let [source, copy] = settings(&members, &manual, SHORT_LEASE);
+    let (mut source, api) = with_api(source)?;
+    let mut ann = User::connect(&source, "ann", 1);
+    let url = ann.upload(&source, 1, json!({}));
+    upload(&manual, &source, "bob", "note.txt", b"bob")?;
+    manual.run(&source, "chatctl backup create")?;
+    let stored = files_below(&members.folder().join("media/files"))?;
+    let address = url.rsplit('/').next().unwrap_or_default();
+    api.ok("DELETE", &format!("/files/{address}"), Value::Null);
+    erase(&api, "bob");
+    until("the files are removed", || files(&members) == 0);
+    manual.run(&source, "chatctl backup verify")?;
+    drop(ann);
+    source.terminate()?;
+    stored
+        .iter()
+        .try_for_each(|it| std::fs::write(it, "left"))?;
+
+    let (copy, api) = with_api(copy)?;
+    until("the erasure is repeated", || {
+        api.all("/erasures")[0]["stage"] == "removed"
+    });
+    manual
+        .run(&copy, &manual.commands("Promote a copy"))
+        .map(drop)
 }
 
 #[test]
@@ -110,4 +146,27 @@ fn a_replaced_source_holds_its_webhooks_while_its_successor_runs_and_its_files_u
     });
     until("the file is removed", || files(&members) == 0);
     Ok(())
+}
+
+#[test]
+fn a_copy_that_is_older_than_all_backups_is_not_promoted_and_a_replacement_reports_that()
+-> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let [source, restoring] = settings(&members, &manual, "backup.lease_s=4");
+    let (mut source, _) = with_api(source)?;
+    manual.run(&source, "chatctl backup create")?;
+    let (copy, _) = with_api(restoring.clone())?;
+    let (replacement, _) = with_api(restoring.set(&[REPLACEMENT]))?;
+    // The ID of a backup has whole seconds.
+    manual.run(&source, "sleep 1; chatctl backup create --keep-last 1")?;
+    source.kill();
+    manual.fails(
+        &copy,
+        &manual.commands("Promote a copy"),
+        1,
+        "restore again",
+    )?;
+    replacement.wait_for_log("has replaced its source")?;
+    advises(&replacement, &["UNREPEATED_REMOVALS"])
 }

@@ -103,17 +103,31 @@ fn a_repeated_removal_spares_what_is_newer_although_its_creation_is_not_recorded
 }
 
 #[test]
-fn a_restore_removes_a_former_owner_lets_an_ended_ban_end_and_reports_a_failure() -> Result<()> {
+fn a_restore_removes_a_former_owner_invents_no_new_one_and_lets_an_ended_ban_end() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);
     let (mut old, api) = with_api(manual.backing_up(&members))?;
     let open = create(&api, "open", &json!({"open": true}));
     let managed = create(&api, "managed", &json!({"manage": "backend"}));
+    let [passed, orphaned, muting] =
+        ["passed", "orphaned", "muting"].map(|it| create(&api, it, &json!({})));
     manual.run(&old, "chatctl backup create")?;
-    for group in [&open, &managed] {
-        api.put(&format!("{group}/members/bob"), json!({"role": "owner"}));
+    api.post(&format!("{orphaned}/members"), json!({"members": ["eve"]}));
+    for (group, owner) in [
+        (&open, "bob"),
+        (&managed, "cat"),
+        (&passed, "dan"),
+        (&orphaned, "eve"),
+    ] {
+        api.put(
+            &format!("{group}/members/{owner}"),
+            json!({"role": "owner"}),
+        );
         api.put(&format!("{group}/members/ann/sanctions/ban"), json!({}));
     }
+    let mute =
+        |lift| json!({"opId": "", "group": muting[8..], "user": {"name": "bob"}, "lift": lift});
+    User::connect(&old, "ann", 1).must("groupSanction", mute(false));
     let ban = |user| format!("{open}/members/{user}/sanctions/ban");
     api.put(&ban("cat"), json!({}));
     api.ok("DELETE", &ban("cat"), Value::Null);
@@ -131,14 +145,16 @@ fn a_restore_removes_a_former_owner_lets_an_ended_ban_end_and_reports_a_failure(
     for user in ["cat", "dan"] {
         User::connect(&new, user, 1).must("groupJoin", json!({"opId": "", "externalId": "open"}));
     }
-    // Only the backend may choose the next owner of the other group.
-    let failures = fs::read_to_string(new.data().join("UNREPEATED_REMOVALS"))?;
-    ensure!(
-        failures.lines().all(|it| it.contains("needs an owner")),
-        "{failures}"
-    );
-    ensure!(!new.log().contains("the restore is complete"));
-    advises(&new, &["UNREPEATED_REMOVALS"])
+    let owners = [managed, passed, orphaned].map(|group| {
+        let mut members = api.all(&format!("{group}/members"));
+        assert_eq!(members.len(), 3);
+        members.retain(|it| it["role"] == "owner");
+        Vec::from_iter(members.into_iter().map(|mut it| it["name"].take()))
+    });
+    assert_eq!(json!(owners), json!([["cat"], ["dan"], []]));
+    User::connect(&new, "ann", 1).must("groupSanction", mute(true));
+    ensure!(!new.data().join("UNREPEATED_REMOVALS").exists());
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -414,10 +430,50 @@ async fn a_deleted_file_stays_deleted_and_the_lists_of_removals_end_with_the_bac
     let later = list.with_file_name(format!("{}-{hash}", unix_ms.parse::<u64>()? + 1_000));
     fs::copy(&list, &later)?;
     corrupt(&later)?;
+    manual.fails(&node, "chatctl backup verify", 5, "the list of removals")?;
     refuses_to_start(manual.restoring(&members), "the list of removals")?;
 
     let backup = super::last_success(&node).await?.backup;
     manual.run(&node, &format!("chatctl backup delete {backup}"))?;
     ensure!(lists().is_empty());
     Ok(())
+}
+
+#[test]
+fn a_replaced_url_stays_unused_although_the_node_crashes_while_its_share_is_not_mounted()
+-> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let (mut old, api) = with_api(manual.backing_up(&members))?;
+    let set = |name: &str, port: u16| {
+        let webhook =
+            json!({"url": format!("http://127.0.0.1:{port}/"), "events": ["message.created"]});
+        api.put(&format!("/webhooks/{name}"), webhook);
+    };
+    set("returned", 1);
+    set("moved", 1);
+    manual.run(&old, "chatctl backup create")?;
+    let unmounted = members.folder().join("unmounted");
+    fs::rename(manual.folder(), &unmounted)?;
+    for (name, port) in [("returned", 2), ("returned", 1), ("moved", 2)] {
+        set(name, port);
+    }
+    api.put("/users/eve/sanctions/ban", json!({}));
+    let waiting = old.data().join("REMOVALS_WAITING");
+    until("the ban is saved", || {
+        fs::read_to_string(&waiting).is_ok_and(|it| it.contains("is_ban"))
+    });
+    old.kill();
+    drop(fs::remove_dir_all(manual.folder()));
+    fs::rename(unmounted, manual.folder())?;
+    old.restart()?;
+    until("the removals are stored", || !waiting.exists());
+
+    let (new, api) = with_api(manual.restoring(&members))?;
+    assert_eq!(names(&api, "/webhooks", "name"), [r#""returned""#]);
+    assert_eq!(api.all("/users/eve/sanctions").len(), 1);
+    let failures = fs::read_to_string(new.data().join("UNREPEATED_REMOVALS"))?;
+    ensure_contains!(failures, "moved", "set it again");
+    ensure!(!new.log().contains("the restore is complete"));
+    advises(&new, &["UNREPEATED_REMOVALS"])
 }

@@ -334,6 +334,7 @@ fn remove(found: &GroupRequest<'_>, access: &GroupAccess, mut plan: Plan) -> Ste
     if owners > 0
         && plan.row.owners == 0
         && plan.row.members as usize > left.len()
+        && !found.op.may_orphan
         && !may_lose_owner(found, &plan.row)?
     {
         return last_owner();
