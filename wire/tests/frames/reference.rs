@@ -245,7 +245,7 @@ fn the_limits_in_the_page_are_those_of_the_code() {
         (
             "server frame",
             limits::SERVER_FRAME_BYTES.into(),
-            "bytes, for a single event",
+            "bytes, for a single event; others as the next row",
         ),
         (
             "EVENT or PAGE",
@@ -446,7 +446,7 @@ fn the_limits_in_the_page_are_those_of_the_code() {
         (
             "a user's revoked tokens",
             limits::REVOKED_TOKENS as u64,
-            "all that expire earlier are refused",
+            "older ones that expire earlier are refused",
         ),
         (
             "former devices with tokens",

@@ -15,7 +15,7 @@ use super::permit::Permit;
 use super::{masks, relations, sanctions};
 use crate::base::plant::is_planted;
 use crate::replication::store::Unreadable;
-use crate::schema::rows::account::{Token, is_revoked, revoked_device_key};
+use crate::schema::rows::account::{Token, load_revoked, revoked_device_key};
 use crate::schema::rows::action::Verb;
 use crate::schema::rows::erasure::{Erased, load_erased};
 use crate::schema::rows::group::{self, FormerMember, Group, Member};
@@ -527,7 +527,7 @@ impl Action for Connect {
             return Err(revoked().into());
         }
         if let Some(token) = self.token
-            && is_revoked(rows, user, token)?
+            && load_revoked(rows, user)?.revokes(token, self.issued_ms)
         {
             let is_known = rows.has(&keys::device(user.key(), device))?;
             return Err(revoked_token(is_known).into());

@@ -164,7 +164,7 @@ pub(crate) fn mask(
 fn read_edited(rows: &impl ReadRows, event: &QueuedEvent) -> Result<Option<Bytes>, Unreadable> {
     let target = locate(event, event.msg_id);
     let overlay: Overlay = rows.load(&target.key())?.unwrap_or_default();
-    // An edit that a block has dropped leaves the replaced text in the inbox.
+    // The inbox lacks the text of an edit that a block has dropped.
     if overlay.edit_id == 0 || overlay.dropped_edit_id != 0 || event.sender_name.is_empty() {
         return Ok(None);
     }

@@ -68,7 +68,11 @@ impl Identity {
             app: self.app.clone(),
             user: self.user.0,
             name: String::new(),
-            change: Some(AccountChange::UseToken(UseToken { device, token })),
+            change: Some(AccountChange::UseToken(UseToken {
+                device,
+                token,
+                issued_ms: self.issued_ms,
+            })),
         })
     }
 }

@@ -267,7 +267,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let feed = Feed {
             user,
             device: attach.device,
-            token_digest: attach.identity.token_digest,
+            token: attach.identity.token().unwrap_or_default(),
             first,
             hello_s: attach.hello_s,
             encoding: attach.encoding,

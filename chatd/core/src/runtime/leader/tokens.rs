@@ -15,10 +15,7 @@ use crate::rpc::session::Origin;
 use crate::runtime::proposals::queue::{MAX_QUEUED, Waiter};
 use crate::runtime::shared::Shared;
 use crate::schema::command::accounts::{Account, AccountChange};
-use crate::schema::rows::account::{
-    Tokens, device_tokens_key, is_revoked, lists_token, revoked_tokens_key,
-};
-use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::account::{device_tokens_key, lists_token, load_revoked};
 
 impl<S: ShardStore> Leading<'_, S> {
     /// Proposes a change of an account. The request number 0 marks a token for whose record no client waits.
@@ -33,13 +30,12 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(());
         }
         if let Some(AccountChange::UseToken(used)) = account.change {
-            if is_revoked(self.state.replica.store(), UserId(account.user), used.token)? {
+            let revoked = load_revoked(self.state.replica.store(), UserId(account.user))?;
+            if revoked.revokes(used.token, used.issued_ms) {
                 self.close(shared, origin.session, access::revoked_token(true));
                 return Ok(());
             }
-            self.leader
-                .delivery
-                .set_token(origin.session, used.token.digest);
+            self.leader.delivery.set_token(origin.session, used.token);
             if origin.req == 0 {
                 return self.record_token(shared, origin.session, account);
             }
@@ -82,13 +78,14 @@ impl<S: ShardStore> Leading<'_, S> {
         user: UserId,
         requester: Option<SessionId>,
     ) -> Result<(), Unreadable> {
-        let store = self.state.replica.store();
-        let revoked: Tokens = store.load(&revoked_tokens_key(user))?.unwrap_or_default();
+        let revoked = load_revoked(self.state.replica.store(), user)?;
         let delivery = &self.leader.delivery;
         let mut sessions = delivery.of_user(user).to_vec();
         sessions.retain(|session| {
-            let digest = delivery.feed(*session).map(|it| it.token_digest);
-            Some(*session) != requester && revoked.all.iter().any(|it| Some(it.digest) == digest)
+            let token = delivery.feed(*session).map(|it| it.token);
+            // The revocation has just been applied, so no token is newer.
+            Some(*session) != requester
+                && token.is_some_and(|it| it.digest != 0 && revoked.revokes(it, None))
         });
         for session in sessions {
             self.close(shared, session, access::revoked_token(true));

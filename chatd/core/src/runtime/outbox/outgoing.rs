@@ -215,11 +215,14 @@ impl Outgoing {
         stream.sample(now_ms);
         if !stream.handshake && stream.sent + 1 == number && stream.window_is_open() {
             stream.sent = number;
-            // A device list follows from another command, and does not share that command's body.
-            let is_list = entry.deliver.is_device_list();
+            let omits_body = entry.deliver.omits_body();
             stream.batch.push(OutboxItem {
                 deliver: entry.deliver,
-                body: if is_list { Bytes::new() } else { body.clone() },
+                body: if omits_body {
+                    Bytes::new()
+                } else {
+                    body.clone()
+                },
             });
         }
         stream.check();

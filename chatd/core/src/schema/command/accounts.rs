@@ -126,6 +126,9 @@ pub struct UseToken {
     /// The token.
     #[prost(message, required, tag = "2")]
     pub token: Token,
+    /// When the token was issued, in ms since 1970, if it says so.
+    #[prost(uint64, optional, tag = "3")]
+    pub issued_ms: Option<u64>,
 }
 
 /// The device to revoke.

@@ -217,10 +217,14 @@ pub struct Handshake {
 }
 
 impl Deliver {
-    /// Whether this entry is a [`DeviceList`].
-    pub(crate) fn is_device_list(&self) -> bool {
-        let effect = self.effect.as_ref().and_then(|it| it.effect.as_ref());
-        matches!(effect, Some(Effect::DeviceList(_)))
+    /// Whether the entry must not get the body of its command. A device list follows from another command, and the
+    /// shards of former members must not store the text of an edit.
+    pub(crate) fn omits_body(&self) -> bool {
+        match self.effect.as_ref().and_then(|it| it.effect.as_ref()) {
+            Some(Effect::DeviceList(_)) => true,
+            Some(Effect::Operation(copy)) => copy.drops_text,
+            _ => false,
+        }
     }
 }
 

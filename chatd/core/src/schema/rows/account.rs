@@ -102,6 +102,9 @@ pub struct Token {
 pub(crate) struct Tokens {
     #[prost(message, repeated, tag = "1")]
     pub(crate) all: Vec<Token>,
+    /// In the list of revoked tokens, the time of the latest revocation, in ms since 1970. Otherwise 0.
+    #[prost(uint64, tag = "2")]
+    pub(crate) revoked_ms: u64,
 }
 
 /// Whether the list in this row has a token.
@@ -110,16 +113,22 @@ pub(crate) fn lists_token(rows: &impl Values, key: &Key, token: Token) -> Result
     Ok(list.is_some_and(|it| it.all.contains(&token)))
 }
 
-/// Whether a token counts as revoked. A full list has dropped the tokens that expire first, so it stands for every token
-/// below its last one, and no revocation can be pushed out.
-pub(crate) fn is_revoked(
-    rows: &impl Values,
-    user: UserId,
-    token: Token,
-) -> Result<bool, Unreadable> {
-    let list: Tokens = rows.load(&revoked_tokens_key(user))?.unwrap_or_default();
-    let last = list.all.get(REVOKED_TOKENS - 1);
-    Ok(list.all.contains(&token) || last.is_some_and(|it| token < *it))
+/// How far a token's time of issue can be ahead of the clock when the token is accepted.
+const ISSUED_AHEAD_MS: u64 = 5 * 60_000;
+
+impl Tokens {
+    /// Whether the list of revoked tokens covers a token. A full list has dropped those that expire first, so it stands for
+    /// every token below its last one that may be older than the last revocation. No revocation can thus be pushed out.
+    pub(crate) fn revokes(&self, token: Token, issued_ms: Option<u64>) -> bool {
+        let last = self.all.get(REVOKED_TOKENS - 1);
+        let is_newer = issued_ms.is_some_and(|it| it > self.revoked_ms + ISSUED_AHEAD_MS);
+        self.all.contains(&token) || last.is_some_and(|it| token < *it) && !is_newer
+    }
+}
+
+/// The tokens of a user's revoked devices.
+pub(crate) fn load_revoked(rows: &impl Values, user: UserId) -> Result<Tokens, Unreadable> {
+    Ok(rows.load(&revoked_tokens_key(user))?.unwrap_or_default())
 }
 
 /// The last notification of a device that has failed. It is not in the subscription, which a dead token deletes.

@@ -86,7 +86,7 @@ families! {
     /// No sub-key. The time at which a foreground session last began or ended.
     21 LAST_SEEN: User, Some(LastSeen), Never, [WithInbox], Omitted, WithOwner;
     /// `device u64`. The digest and the expiry of the tokens that a current or former device has used. The row without a sub-key has those of
-    /// the revoked devices.
+    /// the revoked devices, and revoked_ms.
     24 TOKENS: User, Some(DeviceTokens), Never, [WithInbox], Omitted, WithOwner;
     /// `inbox_seq u64`. The event header (`wire/proto/src/event.rs`), with a body.
     32 EVENT: User, None, WithRun, [WithInbox, Masked(Mask::InboxEvent), Keeps("the id, and the name and the text unless the messages are erased too")], As("event"), WithOwner;
@@ -108,7 +108,7 @@ families! {
     /// `conversation u64 · msg_id u64 · user u64`. That user's emoji and latest erasure, and digests of the
     /// texts that the backend has removed.
     49 REACTIONS: UserOrGroup, Some(Edits), WithRun, [WithInbox, Masked(Mask::Reactions), Keeps("the id, in other logs")], As("event"), WithOwner;
-    /// `group_seq u64 · user u64` of a member who left then, and still gets deletions. joined_seq.
+    /// `group_seq u64 · user u64` of a member who left then, for deletions and edits. joined_seq.
     50 DEPARTURE: Group, Some(Edits), WithRun, [Keeps("the id")], Internal, WithOwner;
     /// `group u64 · msg_id u64`. The event header of the message's newest edit, with a body. A channel has its
     /// edits in its log instead.
@@ -208,7 +208,7 @@ families! {
     138 BACKUP_PROGRESS: Shard, Some(Backups), Never, [NotPersonal], Internal, SystemOnly;
     /// `inbox key u64`. erasure, is_closed, tokens_not_before_ms, the message ids up to which the inbox and
     /// the user's messages are erased, the last erasure that deleted the inbox, is_vacant, taken_after,
-    /// free_ms, the number of erasures, keeps_sanctions_from, and the times of the ban and the mute in the app.
+    /// free_ms, the number of erasures, keeps_sanctions_from, texts_erasure, and the times of the ban and the mute in the app.
     139 ERASED_USER: Shard, Some(Erasure), Never, [Keeps("the inbox key, the cutoffs and the times of a ban or mute")], Internal, Copied;
     /// `inbox key u64 · position u64`. No value.
     140 INBOX_FLOOR: Shard, Some(Erasure), Never, [Keeps("the inbox key")], Internal, Copied;

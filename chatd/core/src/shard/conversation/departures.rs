@@ -86,29 +86,35 @@ impl Former {
     /// The users who have left since the event `group_seq`.
     pub(crate) fn since(shard: &View<'_>, group: GroupId, group_seq: u64) -> Stepped<Self> {
         let from = key(group, group_seq, UserId(0));
-        Self::default().and(shard, group, from, MAX_DEPARTURES)
+        Self::default().read_list(shard, group, from, MAX_DEPARTURES)
     }
 
     /// The users who have left at any time.
     pub(crate) fn all(shard: &View<'_>, group: GroupId) -> Stepped<Self> {
         let from = Key::first(group.key().0, family::FORMER_MEMBER);
-        Self::since(shard, group, 0)?.and(shard, group, from, MAX_DEPARTURES)
+        Self::since(shard, group, 0)?.read_list(shard, group, from, MAX_DEPARTURES)
     }
 
     /// The users who follow a row of `unfinished`.
     pub(crate) fn after(shard: &View<'_>, group: GroupId, last: &Key) -> Stepped<Self> {
-        Self::default().and(shard, group, keys::behind(last), MAX_DEPARTURES)
+        Self::default().read_list(shard, group, keys::behind(last), MAX_DEPARTURES)
     }
 
     /// Adds those who have a mark in the group. Nothing else is left of a departure from before feature level 4 once
     /// its row has expired.
-    pub(crate) fn and_marks(self, shard: &View<'_>, row: &group::Group) -> Stepped<Self> {
+    pub(crate) fn with_marked_users(self, shard: &View<'_>, row: &group::Group) -> Stepped<Self> {
         let group = GroupId(row.group);
         let from = Key::first(group.key().0, family::MEMBER_MARK);
-        self.and(shard, group, from, MAX_DEPARTURES + row.members as usize)
+        self.read_list(shard, group, from, MAX_DEPARTURES + row.members as usize)
     }
 
-    fn and(mut self, shard: &View<'_>, group: GroupId, from: Key, limit: usize) -> Stepped<Self> {
+    fn read_list(
+        mut self,
+        shard: &View<'_>,
+        group: GroupId,
+        from: Key,
+        limit: usize,
+    ) -> Stepped<Self> {
         let list = keys::all(group.key(), from.family, &[], limit);
         let rows = shard.range(&Range { from, ..list })?;
         for (key, _) in &rows {

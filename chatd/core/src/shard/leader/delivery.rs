@@ -28,6 +28,7 @@ use smallvec::SmallVec;
 
 use crate::access::visible::{Visible, VisibleEvents};
 use crate::rpc::session::{MAX_RETAINED_ITEMS, ToSession};
+use crate::schema::rows::account::Token;
 
 /// The most credits that a session can hold. Further grants are ignored.
 const MAX_CREDITS: u32 = 1 << 20;
@@ -38,8 +39,8 @@ pub(crate) struct Feed {
     /// The user whose inbox it follows.
     pub user: UserId,
     pub device: DeviceId,
-    /// The digest of the session's current token, or 0 if no revocation can list it.
-    pub token_digest: u64,
+    /// The session's current token. Its digest is 0 if no revocation can list it.
+    pub token: Token,
     /// The log index at which the session first attached, possibly under another leader.
     pub first: u64,
     /// When the session's HELLO arrived, in seconds of its node's clock.
@@ -167,9 +168,9 @@ impl Delivery {
     }
 
     /// Records the token with which a session continues.
-    pub(crate) fn set_token(&mut self, session: SessionId, digest: u64) {
+    pub(crate) fn set_token(&mut self, session: SessionId, token: Token) {
         if let Some(feed) = self.feeds.get_mut(&session) {
-            feed.token_digest = digest;
+            feed.token = token;
         }
     }
 

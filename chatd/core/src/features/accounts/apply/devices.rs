@@ -42,7 +42,7 @@ pub(crate) fn record_token(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let key = device_tokens_key(user, device);
-    add_tokens(shard, key, &[token], DEVICE_TOKENS, changes)
+    add_tokens(shard, key, &[token], DEVICE_TOKENS, 0, changes)
 }
 
 /// Adds tokens to a list. Beyond the limit it drops those that expire first, so no clock can shorten it.
@@ -51,6 +51,7 @@ fn add_tokens(
     key: Key,
     new: &[Token],
     limit: usize,
+    revoked_ms: u64,
     changes: &mut Changes,
 ) -> Stepped<()> {
     let old: Tokens = shard.load(&key)?.unwrap_or_default();
@@ -58,9 +59,11 @@ fn add_tokens(
     all.sort_unstable_by(|one, other| other.cmp(one));
     all.dedup();
     all.truncate(limit);
+    let revoked_ms = revoked_ms.max(old.revoked_ms);
+    let new = Tokens { all, revoked_ms };
     // An eviction by the same command may have deleted the row.
-    if all != old.all || changes.writes.iter().any(|it| it.key == key) {
-        changes.put(key, &Tokens { all });
+    if new != old || changes.writes.iter().any(|it| it.key == key) {
+        changes.put(key, &new);
     }
     Ok(())
 }
@@ -137,6 +140,7 @@ pub(crate) fn revoke(
             revoked_tokens_key(user),
             &[&used.unwrap_or_default().all[..], &revoke.tokens].concat(),
             REVOKED_TOKENS,
+            shard.context.ts_ms,
             changes,
         )?;
         changes.delete(tokens);

@@ -207,4 +207,12 @@ fn later_revocations_do_not_push_a_token_out_before_it_expires() {
     }
     assert_eq!(attempt(&mut node, hour_ms + 2, 1_000), Some(Code::BadToken));
     assert_eq!(attempt(&mut node, 2 * hour_ms, 1_000), None);
+
+    // A short token passes if it was issued after the last revocation.
+    let later = format!("default/ann!{hour_ms}^{}=8", node.now.unix_ms + 6 * 60_000);
+    let sessions = [1_001, 1_002].map(|device| connect(&mut node, &later, device));
+    assert_eq!(sessions.map(|it| node.closed(it)), [None; 2]);
+    // The list drops that token at once, and its other session ends all the same.
+    ask(&mut node, laptop, revoke(1_001)).unwrap();
+    assert_eq!(node.closed(sessions[1]), Some(Code::TokenExpired));
 }

@@ -1,5 +1,5 @@
 //! Applies a committed operation to the inboxes that hold its target. An inbox gets an event only if
-//! the operation changes what its owner sees. The event has no posting, so it does not appear in
+//! the operation changes what its owner sees and may learn. The event has no posting, so it does not appear in
 //! history, reorder conversations or count as unread.
 
 use bytes::Bytes;
@@ -114,7 +114,7 @@ pub(crate) fn to_inbox(
         && relations::blocks(shard, owner, &head, UserId(action.actor))?
     {
         if action.verb() == Verb::Edit && shard.context.rules.has_privacy() {
-            drop_edit(shard, &target, overlay, id, changes)?;
+            record_blocked_edit(shard, &target, overlay, id, changes)?;
             changes.record(fact(Outcome::Blocked));
         } else if action.verb().is_about_pins() {
             // The peer's limit still counts it.
@@ -159,7 +159,7 @@ pub(crate) fn to_inbox(
 }
 
 /// Records an edit that a block keeps out of an inbox.
-fn drop_edit(
+fn record_blocked_edit(
     shard: &View<'_>,
     target: &Target,
     mut overlay: Overlay,

@@ -11,6 +11,9 @@ use crate::replication::store::Key;
 use crate::schema::command::operations::{FormerRow, OperationCopy};
 use crate::schema::command::outbox::Effect;
 use crate::schema::rows::action::Verb;
+use crate::schema::rows::keys::Values as _;
+use crate::schema::rows::log::Target;
+use crate::schema::rows::overlay::Overlay;
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::conversation::departures::Former;
@@ -59,6 +62,7 @@ pub(super) fn send(
     for last in &former.unfinished {
         let effect = Effect::Operation(OperationCopy {
             hidden_by: hiders.to_vec(),
+            drops_text,
             continues_after: Some(Box::new(FormerRow {
                 family: last.family.into(),
                 sub: Bytes::copy_from_slice(last.sub()),
@@ -78,10 +82,18 @@ pub(crate) fn send_rest(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let group = GroupId(copy.conversation);
+    if copy.drops_text {
+        let target = Target::in_group(group, MsgId(copy.action.target));
+        // A later edit or a deletion reaches all former members itself, and this edit must not undo it.
+        let overlay = shard.load::<Overlay>(&target.key())?;
+        if overlay.is_some_and(|it| it.deleted || it.edit_id != copy.msg_id) {
+            return Ok(());
+        }
+    }
     let family = u8::try_from(last.family).expect("this shard has written the entry");
     let mut former = Former::after(shard, group, &Key::new(group.key().0, family, &last.sub))?;
-    if copy.action.verb() != Verb::Delete {
-        // A member who has returned may already have a later operation, which this one must not undo.
+    if copy.action.verb() == Verb::Unreact {
+        // A member who has returned may already have added the reaction again.
         for user in former.users.clone() {
             if relations::is_member(shard, group, user)? {
                 former.users.remove(&user);

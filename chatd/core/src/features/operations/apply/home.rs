@@ -139,13 +139,13 @@ fn read_former(
     group_seq: u64,
     changes: &mut Changes,
 ) -> Stepped<Former> {
-    let is_withdrawal = match verb {
+    let reaches_former = match verb {
         Verb::Delete => return Former::since(shard, group, group_seq),
         Verb::Unreact => shard.context.rules.removes_reactions(),
         Verb::Edit => shard.context.rules.drops_replaced_texts(),
         _ => false,
     };
-    if !is_withdrawal {
+    if !reaches_former {
         return Ok(Former::default());
     }
     let former = Former::since(shard, group, group_seq)?;
@@ -272,7 +272,7 @@ fn delete_expired(
     }
     let mut former = Former::all(shard, access.id)?;
     if access.row.may_have_unrecorded_leavers() && shard.context.rules.acts_on_expired_messages() {
-        former = former.and_marks(shard, &access.row)?;
+        former = former.with_marked_users(shard, &access.row)?;
         former.users.extend(
             access
                 .check_member()

@@ -85,7 +85,10 @@ fn edits_and_deletions_reach_a_member_who_has_left_after_more_others_than_one_co
     change(shards, &alice, group, Kind::Removed, &[&bob]);
 
     let act = |id, verb| shards.act(&alice, group.0, id, verb, "new").unwrap();
-    act(ids[0], Verb::Edit);
+    // Bob returns before the home has come to his departure, and leaves again.
+    sent(shards.commit(&alice, group.0, ids[0], Verb::Edit, "new"));
+    change(shards, &alice, group, Kind::Added, &[&bob]);
+    change(shards, &alice, group, Kind::Removed, &[&bob]);
     act(ids[1], Verb::Delete);
     shards.expire(home);
     act(ids[2], Verb::Delete);
