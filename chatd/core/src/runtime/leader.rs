@@ -25,7 +25,10 @@ mod split_admission;
 mod tokens;
 pub(super) mod topology;
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use chat_proto::{
     error::Refusal,
@@ -66,6 +69,8 @@ pub(crate) struct Leader {
     pub(super) since_ms: u64,
     /// The highest message id that the shard had assigned by then.
     pub(super) inherited_id: MsgId,
+    /// The lowest and the highest id that each other shard has delivered in this term, apart from those ahead of the clock.
+    pub(super) delivered_ids: BTreeMap<ShardId, RangeInclusive<MsgId>>,
     /// No device that has had a session in this term was last seen before this time, in ms since 1970.
     pub(super) earliest_seen_ms: u64,
     pub(super) backpressure: Backpressure,

@@ -89,6 +89,16 @@ impl<S: ShardStore> Leading<'_, S> {
                     self.state.replica.store(),
                     effects.events[0].header.sender.key(),
                 )?;
+            let id = effects.events[0].header.msg_id;
+            if id.shard() != self.state.id
+                && !id.is_imported()
+                && id.unix_ms() <= shared.now.unix_ms
+            {
+                let ids = (self.leader.delivered_ids)
+                    .entry(id.shard())
+                    .or_insert(id..=id);
+                *ids = id.min(*ids.start())..=id.max(*ids.end());
+            }
             for event in &effects.events {
                 let user = event.user;
                 let seq = event.inbox_seq;

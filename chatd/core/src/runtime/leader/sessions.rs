@@ -342,8 +342,8 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     /// Whether a device claims an event of this term, although it has had no session in it. The device then has another
-    /// event with that number, from before the cluster was put back from a disk snapshot. Only an id that this
-    /// shard has assigned shows its term without a clock, so the last few events of the claim are examined.
+    /// event with that number, from before the cluster was put back from a disk snapshot. A shard's ids
+    /// rise, so they show the term of an event. The last few events of the claim are examined.
     fn was_never_sent(&self, user: UserId, acked: u64, claimed: u64, seen_ms: u64) -> bool {
         if !(1..self.leader.earliest_seen_ms).contains(&seen_ms) {
             return false;
@@ -359,8 +359,10 @@ impl<S: ShardStore> Leading<'_, S> {
                 .ok()
                 .flatten()
                 .and_then(|it| Header::stored_msg_id(&it));
-            id.is_some_and(|it| {
-                !it.is_imported() && it.shard() == self.state.id && it > self.leader.inherited_id
+            id.filter(|it| !it.is_imported()).is_some_and(|it| {
+                let delivered = self.leader.delivered_ids.get(&it.shard());
+                it.shard() == self.state.id && it > self.leader.inherited_id
+                    || delivered.is_some_and(|ids| ids.contains(&it))
             })
         };
         (acked.saturating_add(1)..=claimed)

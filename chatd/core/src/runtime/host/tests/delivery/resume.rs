@@ -161,6 +161,32 @@ fn a_cursor_from_after_a_disk_snapshot_gets_gap_although_the_inbox_has_passed_it
 }
 
 #[test]
+fn a_cursor_from_after_a_disk_snapshot_gets_gap_among_the_events_of_other_shards() {
+    let mut node = sent(1);
+    let send = |node: &mut Node, reqs: [u32; 2]| {
+        let bobs = node.attach("bob", 3, None);
+        for req in reqs {
+            node.text(bobs, req, "ann", "a sent copy");
+            node.wait_sent(bobs, req);
+        }
+        node.run(1000);
+    };
+    for device in [1, 2] {
+        node.attach("bob", device, Node::resume_from(0));
+    }
+    send(&mut node, [1, 2]);
+    node.crash();
+    node.run(200);
+    send(&mut node, [3, 4]);
+    let places = [(1, 4), (2, 3)].map(|(device, inbox_seq)| {
+        let session = node.attach("bob", device, Node::resume_from(inbox_seq));
+        resumed(&node, session).unwrap()
+    });
+    let gap = Body::Gap(frame::Gap { oldest: 1, head: 5 });
+    assert_eq!(places, [gap, Body::Resumed(frame::Resumed { from: 3 })]);
+}
+
+#[test]
 fn a_cursor_that_was_ahead_gets_gap_until_its_device_acknowledges_an_event() {
     let mut node = sent(3);
     let ann = node.attach("ann", 1, None);
