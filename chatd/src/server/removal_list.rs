@@ -83,9 +83,10 @@ pub(super) async fn keep_saving(caller: Caller, data: PathBuf) {
             tracing::warn!(error = format!("{error:#}"), "{WAITING} cannot be written");
             changed.notify_one();
             sleep(RETRY).await;
+        } else {
+            // A long list takes at most a fifth of the disk's time.
+            sleep(SAVE_PAUSE.max(4 * began.elapsed())).await;
         }
-        // A long list takes at most a fifth of the disk's time.
-        sleep(SAVE_PAUSE.max(4 * began.elapsed())).await;
     }
 }
 
@@ -254,7 +255,10 @@ pub(super) async fn repeat(
     let (records, repeated) = read.await.context("the list of removals cannot be read")?;
     failures.extend(removals::repeat(caller, records).await);
     report(&settings.data, &failures)?;
-    Ok(Some(repeated).filter(|_| caller.check_feature(Feature::Removals).is_ok()))
+    Ok(caller
+        .check_feature(Feature::Removals)
+        .is_ok()
+        .then_some(repeated))
 }
 
 /// Adds failures to the file that the status reports.

@@ -119,7 +119,7 @@ pub(super) async fn after_snapshot(
         role = Role::Successor;
     }
     if !decision.role().acts_as_copy() {
-        decision.lacks_media = false;
+        (decision.lacks_media, decision.kept_files_ms) = (false, 0);
         (decision.source, decision.source_has_leases) = (holder.cluster, standing.is_finalized);
     }
     (decision.generation, decision.role) = (holder.generation, role.into());

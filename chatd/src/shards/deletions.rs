@@ -7,6 +7,7 @@ use std::{
 
 use chatd_core::rpc::request::Request;
 use chatd_core::rpc::service::Call;
+use chatd_core::schema::command::accounts::AccountChange;
 use chatd_core::schema::command::media::{MediaChange, MediaStep};
 use chatd_core::schema::rows::action::Verb;
 
@@ -22,7 +23,20 @@ pub(crate) struct Deletions(Mutex<BTreeSet<u64>>);
 impl Deletions {
     pub(super) fn note(&self, request: &Request) {
         let user = match request {
-            Request::GroupOp { op, .. } if op.deletes => ANYBODY,
+            // A picture, a `custom` field or account data can be the last thing that names a file.
+            Request::GroupOp { op, .. } if op.deletes || op.data.is_some() => ANYBODY,
+            Request::Account { account, .. }
+                if matches!(
+                    account.change,
+                    Some(
+                        AccountChange::Profile(_)
+                            | AccountChange::CheckedProfile(_)
+                            | AccountChange::Datum(_)
+                    )
+                ) =>
+            {
+                ANYBODY
+            }
             Request::Operation { op, .. }
                 if matches!(op.action.verb(), Verb::Edit | Verb::Delete | Verb::Hide) =>
             {

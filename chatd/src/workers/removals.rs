@@ -139,17 +139,9 @@ async fn repeat_one(caller: &Caller, removal: &Removal, owners: &[u64]) -> Resul
         }
         Subject::Webhook(name) => {
             let is_deleted = |it: &Endpoint| removal.endpoints.contains(&it.id);
-            delete_webhook(caller, app, &name, is_deleted)
-                .await
-                .map(drop)
+            delete_webhook(caller, app, &name, is_deleted).await
         }
-        Subject::WebhookUrl { name, digest } => {
-            if delete_webhook(caller, app, &name, |it| receiver_digest(&it.url) == digest).await? {
-                let lost = "the webhook is deleted, because its URL was replaced after the backup: set it again";
-                return Err(Refusal::new(Code::Conflict, lost));
-            }
-            Ok(())
-        }
+        Subject::WebhookUrl { name, digest } => clear_webhook_url(caller, app, &name, digest).await,
         Subject::App => suspend(caller, app).await,
         Subject::Tokens { user } => {
             let change = AccountChange::TokensNotBefore(removal.until_ms);
@@ -208,10 +200,10 @@ async fn delete_webhook(
     app: &str,
     name: &str,
     is_meant: impl Fn(&Endpoint) -> bool,
-) -> Result<bool, Refusal> {
+) -> Result<(), Refusal> {
     let found = newer::find_webhook(caller, app, name).await?;
     let Some(Endpoint { id, app, name, .. }) = found.filter(is_meant) else {
-        return Ok(false);
+        return Ok(());
     };
     let change = WebhookChange {
         endpoint: Endpoint {
@@ -223,8 +215,30 @@ async fn delete_webhook(
         delete: true,
         ..WebhookChange::default()
     };
+    caller.call(SYSTEM, Call::Webhook(change)).await.map(drop)
+}
+
+/// Takes a replaced URL from its webhook. The webhook stays, so that its events wait and a hook still holds messages back.
+async fn clear_webhook_url(
+    caller: &Caller,
+    app: &str,
+    name: &str,
+    digest: u64,
+) -> Result<(), Refusal> {
+    let found = newer::find_webhook(caller, app, name).await?;
+    let Some(mut endpoint) = found.filter(|it| receiver_digest(&it.url) == digest) else {
+        return Ok(());
+    };
+    endpoint.url = "replaced://".into();
+    let change = WebhookChange {
+        endpoint,
+        keep_secret: true,
+        ..WebhookChange::default()
+    };
     caller.call(SYSTEM, Call::Webhook(change)).await?;
-    Ok(true)
+    let lost =
+        "the webhook has no receiver, because its URL was replaced after the backup: set it again";
+    Err(Refusal::new(Code::Conflict, lost))
 }
 
 async fn revoke_device(

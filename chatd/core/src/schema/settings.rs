@@ -173,7 +173,9 @@ impl Settings {
             .is_some_and(|it| it.phase() == Phase::Seal)
     }
 
-    pub(crate) const fn is_retention_paused(&self) -> bool {
+    /// Whether retention waits for an operator, as after a restore.
+    #[must_use]
+    pub const fn is_retention_paused(&self) -> bool {
         (self.retention_age_ms | self.retention_bytes) & RETENTION_PAUSED != 0
     }
 

@@ -6,6 +6,8 @@ use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{BackupReport, ErrorCode, PromoteRequest};
 use chatd_core::base::level::Feature;
 use chatd_core::features::erasure::procedure::drain;
+use chatd_core::replication::placement::map::SYSTEM;
+use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::runtime::file_sweep;
 use chatd_core::schema::command::backup::{BackupStep, Role};
 
@@ -60,7 +62,7 @@ pub(super) async fn promote(
         if role == Role::Copy && read(ownership.lacks_removals(&standing)).await? {
             return Err(conflict(
                 "all backups of the source are newer than this copy, so the revocations and bans in between are no longer \
-                 listed: restore again from the newest backup. To go on without them, set `restore.repeat_removals: false`"
+                 listed: restore again from the newest backup. To go on without them, add `erasures` to `restore.accept_loss`"
                     .into(),
             ));
         }
@@ -108,7 +110,12 @@ async fn count_deleted_files(
     let since_ms = read_ms.or(backup_ms).unwrap_or(0);
     let erasures = erasures::list(caller, 0).await?;
     let erased = BTreeSet::from_iter(erasures.iter().filter_map(|it| it.user_since(since_ms)));
-    if erased.is_empty() && !Ownership::note_deletions(copy, caller).await? {
+    // A restore pauses retention, so whatever has expired in the copy is its own deletion.
+    let is_paused = matches!(
+        caller.call(SYSTEM, Call::Read(Query::Settings)).await?,
+        Reply::Settings(it) if it.is_retention_paused()
+    );
+    if is_paused && erased.is_empty() && !Ownership::note_deletions(copy, caller).await? {
         return Ok(0);
     }
     let Some(media) = admin.media.get() else {

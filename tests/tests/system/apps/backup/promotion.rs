@@ -62,6 +62,23 @@ fn a_copy_that_has_deleted_messages_with_files_is_not_promoted_by_default() -> R
 }
 
 #[test]
+fn a_copy_that_has_replaced_a_picture_is_not_promoted_by_default() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let [source, copy] = settings(&members, &manual, SHORT_LEASE);
+    let (mut source, _) = with_api(source)?;
+    let url = User::connect(&source, "ann", 1).upload(&source, 1, json!({}));
+    let set = |url: &str| format!("chatctl --as ann profile set --avatar-url {url}");
+    manual.run(&source, &set(&format!("https://chat.example{url}")))?;
+    manual.run(&source, "chatctl backup create")?;
+    source.kill();
+    let (copy, _) = with_api(copy)?;
+    manual.run(&copy, &set("https://chat.example/other.png"))?;
+    let promote = manual.commands("Promote a copy");
+    manual.fails(&copy, &promote, 1, "has deleted 1 or more")
+}
+
+#[test]
 fn the_deletions_of_a_source_that_has_left_their_bytes_do_not_delay_a_recovery() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);

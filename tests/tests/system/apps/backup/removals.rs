@@ -470,7 +470,11 @@ fn a_replaced_url_stays_unused_although_the_node_crashes_while_its_share_is_not_
     until("the removals are stored", || !waiting.exists());
 
     let (new, api) = with_api(manual.restoring(&members))?;
-    assert_eq!(names(&api, "/webhooks", "name"), [r#""returned""#]);
+    let url = |name: &str| api.get(&format!("/webhooks/{name}"))["url"].take();
+    assert_eq!(
+        [url("returned"), url("moved")],
+        ["http://127.0.0.1:1/", "replaced://"]
+    );
     assert_eq!(api.all("/users/eve/sanctions").len(), 1);
     let failures = fs::read_to_string(new.data().join("UNREPEATED_REMOVALS"))?;
     ensure_contains!(failures, "moved", "set it again");
