@@ -194,7 +194,7 @@ async fn repeat_one(caller: &Caller, removal: &Removal, owners: &[u64]) -> Resul
     }
 }
 
-/// Deletes the webhook with this name if it `is_meant`, and returns whether it was.
+/// Deletes the webhook with this name if it `is_meant`.
 async fn delete_webhook(
     caller: &Caller,
     app: &str,
@@ -218,7 +218,7 @@ async fn delete_webhook(
     caller.call(SYSTEM, Call::Webhook(change)).await.map(drop)
 }
 
-/// Takes a replaced URL from its webhook. The webhook stays, so that its events wait and a hook still holds messages back.
+/// Takes a replaced URL from its webhook. The webhook stays, so that its events are retried and a hook still fails closed.
 async fn clear_webhook_url(
     caller: &Caller,
     app: &str,

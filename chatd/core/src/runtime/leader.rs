@@ -69,7 +69,7 @@ pub(crate) struct Leader {
     pub(super) since_ms: u64,
     /// The highest message id that the shard had assigned by then.
     pub(super) inherited_id: MsgId,
-    /// The lowest and the highest id that each other shard has delivered in this term, apart from those ahead of the clock.
+    /// The lowest and the highest id of the messages that each other shard has delivered in this term, apart from those ahead of the clock.
     pub(super) delivered_ids: BTreeMap<ShardId, RangeInclusive<MsgId>>,
     /// No device that has had a session in this term was last seen before this time, in ms since 1970.
     pub(super) earliest_seen_ms: u64,

@@ -4,6 +4,7 @@
 use chat_proto::{
     body,
     error::{Code, Refusal},
+    event::Kind,
     frame::{Body, Done},
     ids::{GroupId, SessionId, ShardId, UserId},
 };
@@ -89,8 +90,12 @@ impl<S: ShardStore> Leading<'_, S> {
                     self.state.replica.store(),
                     effects.events[0].header.sender.key(),
                 )?;
-            let id = effects.events[0].header.msg_id;
+            // An operation or a group's change can arrive in several parts, and after newer ids.
+            let header = &effects.events[0].header;
+            let id = header.msg_id;
             if id.shard() != self.state.id
+                && header.kind != Kind::GroupChange
+                && !header.is_operation()
                 && !id.is_imported()
                 && id.unix_ms() <= shared.now.unix_ms
             {

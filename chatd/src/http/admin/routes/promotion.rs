@@ -72,7 +72,7 @@ pub(super) async fn promote(
         {
             return Err(conflict(format!(
                 "this copy has deleted {count} or more media files of its source's storage, and a promotion would \
-                 remove them: if those were tests, restore again; otherwise run `chatctl cluster promote --yes --delete-files`"
+                 remove them: if those were tests, restore again; if they were meant, or the deletions were the source's, run `chatctl cluster promote --yes --delete-files`"
             )));
         }
         // An unconfirmed cluster has no role in which it could wait, so it always checks.
