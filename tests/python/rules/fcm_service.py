@@ -38,7 +38,9 @@ class FcmService:
         }
         key_file = world.nodes.jwks.with_name(f"{world.name('fcm')}.json")
         key_file.write_text(json.dumps(account))
-        await world.use_own(push__fcm_key_file=key_file, push__fcm_url=url, push__native_preview="true")
+        await world.use_own(
+            push__fcm_key_file=key_file, push__fcm_url=url, push__native_preview="true"
+        )
 
     async def message(self, token: str, msg_id: int) -> Any:
         """Waits for the notification of a message to a device token."""
