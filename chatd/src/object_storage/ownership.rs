@@ -46,6 +46,11 @@ const FILE_BYTES: u64 = 4_096;
 pub(crate) const READ_ONLY: &str = "this cluster is a copy, and `backup.url` belongs to another cluster: if it \
     replaces its source, run `chatctl cluster promote`, and otherwise give it an empty location of its own";
 
+/// The reason why a copy for which [`Ownership::lacks_removals`] holds does not replace its source.
+pub(crate) const OUTDATED: &str = "all backups of the source are newer than this copy, so the revocations and bans in \
+    between are no longer listed, and it does not take over: restore again from the newest backup. To go on without them, \
+    add `erasures` to `restore.accept_loss`";
+
 /// A cluster's identity and role.
 pub(crate) struct Standing {
     pub holder: Holder,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
@@ -21,7 +21,7 @@ use crate::object_storage::destination::{Destination, Source};
 use crate::object_storage::media::Media;
 use crate::object_storage::media_place::Place;
 use crate::object_storage::ownership::lease::Holder;
-use crate::object_storage::ownership::{Ownership, Standing, receiver_digest};
+use crate::object_storage::ownership::{OUTDATED, Ownership, Standing, receiver_digest};
 use crate::object_storage::repository::Repository;
 use crate::settings::{Loss, RestoreMode, Settings};
 use crate::shards::caller::{Caller, unexpected};
@@ -225,17 +225,19 @@ async fn take_over(
     standing: &Standing,
     caller: &Caller,
 ) -> Result<()> {
-    if !ownership.has_source_stopped(standing).await? {
+    let has_stopped = ownership.has_source_stopped(standing).await?;
+    // This follows the look at the lease, because a running source goes on deleting lists.
+    if ownership.lacks_removals(standing).await? {
+        removal_list::report(&settings.data, &[OUTDATED.to_owned()])?;
+        bail!(OUTDATED);
+    }
+    if !has_stopped {
         sleep(Duration::from_secs(settings.backup.lease_s) / 8).await;
         return Ok(());
     }
     let source = standing.provenance.source;
     let backup = standing.provenance.backup.as_deref();
     let backup = backup.filter(|_| source != standing.holder.cluster);
-    if ownership.lacks_removals(standing).await? {
-        let gap = "All removals between this cluster's restore and the source's oldest backup: their lists have expired.";
-        removal_list::report(&settings.data, &[gap.to_owned()])?;
-    }
     for repository in repositories(settings)? {
         let earlier = standing.provenance.repeated.as_ref();
         removal_list::repeat(settings, &repository, source, backup, earlier, caller).await?;

@@ -16,7 +16,7 @@ use crate::http::admin::error::ApiError;
 use crate::http::admin::state::Admin;
 use crate::object_storage::backup_format::manifest::time_of_id;
 use crate::object_storage::backup_jobs;
-use crate::object_storage::ownership::{Ownership, Standing};
+use crate::object_storage::ownership::{OUTDATED, Ownership, Standing};
 use crate::shards::caller::Caller;
 use crate::shards::erasures;
 use crate::workers::erasure::Eraser;
@@ -59,12 +59,8 @@ pub(super) async fn promote(
             ));
         }
         let role = standing.provenance.role();
-        if role == Role::Copy && read(ownership.lacks_removals(&standing)).await? {
-            return Err(conflict(
-                "all backups of the source are newer than this copy, so the revocations and bans in between are no longer \
-                 listed: restore again from the newest backup. To go on without them, add `erasures` to `restore.accept_loss`"
-                    .into(),
-            ));
+        if role.acts_as_copy() && read(ownership.lacks_removals(&standing)).await? {
+            return Err(conflict(OUTDATED.into()));
         }
         if role == Role::Copy
             && !request.delete_files

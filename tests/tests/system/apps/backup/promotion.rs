@@ -166,8 +166,7 @@ fn a_replaced_source_holds_its_webhooks_while_its_successor_runs_and_its_files_u
 }
 
 #[test]
-fn a_copy_that_is_older_than_all_backups_is_not_promoted_and_a_replacement_reports_that()
--> Result<()> {
+fn a_copy_that_is_older_than_all_backups_does_not_take_over() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);
     let [source, restoring] = settings(&members, &manual, "backup.lease_s=4");
@@ -178,12 +177,19 @@ fn a_copy_that_is_older_than_all_backups_is_not_promoted_and_a_replacement_repor
     // The ID of a backup has whole seconds.
     manual.run(&source, "sleep 1; chatctl backup create --keep-last 1")?;
     source.kill();
-    manual.fails(
-        &copy,
-        &manual.commands("Promote a copy"),
-        1,
-        "restore again",
-    )?;
-    replacement.wait_for_log("has replaced its source")?;
-    advises(&replacement, &["UNREPEATED_REMOVALS"])
+    let promote = manual.commands("Promote a copy");
+    manual.fails(&copy, &promote, 1, "restore again")?;
+    manual.fails(&replacement, &promote, 1, "restore again")?;
+    replacement.wait_for_log("it does not take over")?;
+    advises(&replacement, &["UNREPEATED_REMOVALS"])?;
+    // The first is logged at once, and the second after the lease has expired.
+    until("the replacement has looked again", || {
+        replacement
+            .log()
+            .matches("the takeover from the source")
+            .count()
+            > 1
+    });
+    ensure!(!replacement.log().contains("has replaced its source"));
+    Ok(())
 }
