@@ -632,7 +632,7 @@ async fn close(settings: &Settings, node: &Node, failed: bool) {
     let parts = &node.admin.parts;
     if let Some(destination) = node.admin.backups.get().filter(|_| !failed) {
         let caller = Caller::new(Arc::clone(&node.sessions), node.shards.clone());
-        removal_list::flush(destination, &parts.ownership, &caller, &settings.data).await;
+        removal_list::flush(destination, &parts.ownership, &caller).await;
     }
 }
 

@@ -1,20 +1,14 @@
 //! Keeps the revocations, bans and deletions beside the backups, and repeats them after the cluster has gone back in
 //! time, by the restore of a backup or of a disk snapshot.
 
-use std::{
-    collections::BTreeSet,
-    fs, io,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use chat_proto::ids::UserId;
 use chatd_core::base::level::Feature;
 use chatd_core::rpc::service::erasure::{Found, Query};
 use chatd_core::schema::command::backup::RepeatedRemovals;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::base::private_dir::PrivateDir;
 use crate::object_storage::backup::removals::UNREPEATED;
@@ -26,6 +20,7 @@ use crate::object_storage::repository::Repository;
 use crate::settings::Settings;
 use crate::shards::caller::Caller;
 use crate::shards::erasures;
+use crate::shards::mailboxes::Sessions;
 use crate::shards::removals::Removal;
 use crate::telemetry::metrics::Metrics;
 use crate::workers::removals;
@@ -40,53 +35,19 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const BATCH: usize = 4_096;
 /// How long a round waits for a user's shard.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// The shortest pause between two writes of [`WAITING`].
-const SAVE_PAUSE: Duration = Duration::from_millis(100);
-/// The file that keeps the removals until the destination has them.
-const WAITING: &str = "REMOVALS_WAITING";
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
-/// The removals that an earlier run has saved.
-pub(super) fn saved(data: &Path) -> Result<Vec<Removal>> {
-    let bytes = PrivateDir::open(data)?.read(WAITING, MAX_FILE_BYTES)?;
-    let parsed = bytes.map_or(Ok(Vec::new()), |it| serde_json::from_slice(&it));
-    parsed.with_context(|| format!("{} is corrupt: delete it", data.join(WAITING).display()))
-}
-
-/// Writes the waiting removals to the data directory.
-async fn save(caller: &Caller, data: &Path) -> Result<()> {
-    let (sessions, data) = (Arc::clone(&caller.sessions), data.to_owned());
-    let write = move || {
-        let _saving = sessions.removals.saving.lock();
-        let mut all = sessions.removals.oldest(usize::MAX);
-        if all.is_empty() {
-            // If the file stays, the next start stores its removals again, without effect.
-            return match fs::remove_file(data.join(WAITING)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-                _ => Ok(()),
-            };
-        }
-        // No erasure reaches this file.
-        all.iter_mut().for_each(Removal::clear_texts);
-        Ok(PrivateDir::open(&data)?.replace(WAITING, &serde_json::to_vec(&all)?)?)
-    };
-    tokio::task::spawn_blocking(write).await?
-}
-
-/// Saves the waiting removals whenever they change, so that they outlast a restart.
-pub(super) async fn keep_saving(caller: Caller, data: PathBuf) {
-    let changed = &caller.sessions.removals.changed;
+/// Saves the waiting removals whenever they change, so that they outlast a crash.
+pub(super) async fn keep_saving(sessions: Arc<Sessions>) {
+    let mut is_saved = true;
     loop {
-        changed.notified().await;
-        let began = Instant::now();
-        if let Err(error) = save(&caller, &data).await {
-            tracing::warn!(error = format!("{error:#}"), "{WAITING} cannot be written");
-            changed.notify_one();
-            sleep(RETRY).await;
+        let changed = sessions.removals.changed.notified();
+        if is_saved {
+            changed.await;
         } else {
-            // A long list takes at most a fifth of the disk's time.
-            sleep(SAVE_PAUSE.max(4 * began.elapsed())).await;
+            drop(timeout(RETRY, changed).await);
         }
+        is_saved = sessions.save_removals().await;
     }
 }
 
@@ -126,14 +87,9 @@ pub(super) async fn follow(
 }
 
 /// Stores the last removals of a node that stops.
-pub(super) async fn flush(
-    destination: &Destination,
-    ownership: &Ownership,
-    caller: &Caller,
-    data: &Path,
-) {
+pub(super) async fn flush(destination: &Destination, ownership: &Ownership, caller: &Caller) {
     let stored = timeout(FLUSH_TIMEOUT, store(destination, ownership, caller)).await;
-    let is_saved = save(caller, data).await.is_ok();
+    let is_saved = caller.sessions.save_removals().await;
     if !matches!(stored, Ok(Ok(_))) {
         tracing::warn!(
             is_saved,

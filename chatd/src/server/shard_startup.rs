@@ -106,9 +106,7 @@ pub(super) fn spawn_tasks(
         Arc::clone(ownership).run(caller.clone(), destination.cloned(), Arc::clone(metrics));
     tokio::spawn(watchdog.task("leases", Box::pin(leases)));
     if let Some(destination) = destination.cloned() {
-        sessions
-            .removals
-            .start(removal_list::saved(&settings.data)?);
+        sessions.removals.start(&settings.data)?;
         let removals = removal_list::follow(
             destination.clone(),
             Arc::clone(ownership),
@@ -116,7 +114,7 @@ pub(super) fn spawn_tasks(
             Arc::clone(metrics),
         );
         tokio::spawn(watchdog.task("removal list", removals));
-        let saving = removal_list::keep_saving(caller.clone(), settings.data.clone());
+        let saving = removal_list::keep_saving(Arc::clone(sessions));
         tokio::spawn(watchdog.task("waiting removals", saving));
         let follow = erasure_list::follow(
             destination,

@@ -111,7 +111,28 @@ impl Sessions {
     /// Queues a message for a session and wakes its connection, without blocking. Returns false if
     /// the session is gone or overflows now. TYPING and audio are dropped for a client that is behind.
     pub fn send(&self, session: SessionId, message: ToSession) -> bool {
-        self.removals.note_answer(session, &message);
+        (self.removals.hold(session, message)).is_none_or(|it| self.push(session, it))
+    }
+
+    /// Saves the waiting removals in the data directory, and then sends their answers.
+    pub(crate) async fn save_removals(self: &Arc<Self>) -> bool {
+        let sessions = Arc::clone(self);
+        let save = move || {
+            let (saved, answers) = sessions.removals.save();
+            for (session, answer) in answers {
+                sessions.push(session, answer);
+            }
+            saved
+        };
+        let saved = async { tokio::task::spawn_blocking(save).await? }.await;
+        if let Err(error) = &saved {
+            let error = format!("{error:#}");
+            tracing::warn!(error, "REMOVALS_WAITING cannot be written");
+        }
+        saved.is_ok()
+    }
+
+    fn push(&self, session: SessionId, message: ToSession) -> bool {
         let Some(mailbox) = self.mailbox(session) else {
             return false;
         };

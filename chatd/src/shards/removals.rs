@@ -1,22 +1,15 @@
-//! Records the revocations, bans and deletions that this node's requests have committed, so that a restore can repeat
-//! them. It also records what undoes one, such as the end of a ban.
-//!
-//! Every request of a client, a backend or an administrator passes `Shards::submit`, and its answer passes
-//! `Sessions::send`. A removal counts once that answer is a success.
+//! The revocations, bans and deletions that a restore must repeat, and the records that undo one, such as the end of a ban.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
-};
+mod journal;
+mod recorder;
 
 use chat_proto::{
-    frame::{Body, GroupState, Role, group_change::Kind},
-    ids::{MsgId, SessionId, UserId},
+    frame::{GroupState, Role, group_change::Kind},
+    ids::{MsgId, UserId},
 };
 use chatd_core::rpc::request::Request;
 use chatd_core::rpc::service::Call;
 use chatd_core::rpc::service::erasure::Found;
-use chatd_core::rpc::session::ToSession;
 use chatd_core::schema::command::accounts::{Account, AccountChange};
 use chatd_core::schema::command::groups::GroupOp;
 use chatd_core::schema::command::media::MediaStep;
@@ -24,14 +17,8 @@ use chatd_core::schema::command::sanction::SanctionChange;
 use chatd_core::schema::rows::action::Verb;
 use serde::{Deserialize, Serialize};
 
-use super::deletions::Deletions;
+pub(crate) use self::recorder::Recorder;
 use crate::base::clock;
-
-const STRIPES: usize = 64;
-/// The most removals that wait for the destination. Further ones are counted and dropped.
-const MAX_WAITING: usize = 100_000;
-/// A request without an answer is forgotten after this time.
-const ANSWER_TIMEOUT_MS: u64 = 60_000;
 
 /// What a removal is about. The newest record of a subject decides. Variants may be added, but never changed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -327,131 +314,5 @@ impl Removal {
             Request::Service { call, .. } => Vec::from_iter(Self::of_call(call)),
             _ => Vec::new(),
         }
-    }
-}
-
-/// The removals of the requests that await their answer, by session and request number.
-type Asked = HashMap<(SessionId, u32), Vec<Removal>>;
-
-#[derive(Default)]
-struct Waiting {
-    removals: Vec<Removal>,
-    dropped: usize,
-}
-
-/// The removals of one node. It records nothing until it is started.
-#[derive(Default)]
-pub(crate) struct Recorder {
-    asked: OnceLock<Box<[Mutex<Asked>]>>,
-    waiting: Mutex<Waiting>,
-    pub deletions: Deletions,
-    /// Whoever stores the waiting removals holds this, so that none is stored twice or skipped.
-    pub storing: tokio::sync::Mutex<()>,
-    /// Whoever saves them in the data directory holds this.
-    pub saving: Mutex<()>,
-    /// Wakes the task that saves them.
-    pub changed: tokio::sync::Notify,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Recorder {
-    /// Starts with the removals that an earlier run has left.
-    pub(crate) fn start(&self, left: Vec<Removal>) {
-        lock(&self.waiting).removals = left;
-        self.asked
-            .get_or_init(|| (0..STRIPES).map(|_| Mutex::default()).collect());
-    }
-
-    pub(super) fn note_request(&self, request: &Request) {
-        self.deletions.note(request);
-        let Some(stripes) = self.asked.get() else {
-            return;
-        };
-        let removals = Removal::of(request);
-        if !removals.is_empty() {
-            let described = request.describe();
-            let key = (described.session, described.req.unwrap_or_default());
-            lock(&stripes[key.0.number as usize % STRIPES]).insert(key, removals);
-        }
-    }
-
-    pub(super) fn note_answer(&self, session: SessionId, answer: &ToSession) {
-        let Some(stripes) = self.asked.get() else {
-            return;
-        };
-        let (req, is_success) = match answer {
-            ToSession::Answer { req, .. } | ToSession::Sent { req, .. } => (*req, true),
-            ToSession::Refused { req, .. } => (*req, false),
-            // The reply to a call has no number, because each call has a mailbox of its own.
-            ToSession::Service(_) => (1, true),
-            _ => return,
-        };
-        let asked = lock(&stripes[session.number as usize % STRIPES]).remove(&(session, req));
-        let Some(mut removals) = asked.filter(|_| is_success) else {
-            return;
-        };
-        let unix_ms = clock::now().unix_ms;
-        removals.retain_mut(|it| {
-            it.unix_ms = unix_ms;
-            match answer {
-                ToSession::Answer {
-                    body: Body::GroupState(state),
-                    ..
-                } => it.complete(state),
-                _ => true,
-            }
-        });
-        self.add(removals);
-    }
-
-    /// Records the digest of a webhook's new URL, and of the one that it replaces.
-    pub(crate) fn note_url(&self, app: &str, name: &str, old: Option<u64>, new: u64) {
-        if self.asked.get().is_some() && old != Some(new) {
-            let record = |digest| {
-                let name = name.to_owned();
-                Removal::new(app, Subject::WebhookUrl { name, digest }, digest == new)
-            };
-            self.add(old.into_iter().chain([new]).map(record).collect());
-        }
-    }
-
-    fn add(&self, mut removals: Vec<Removal>) {
-        let mut waiting = lock(&self.waiting);
-        if waiting.removals.len() >= MAX_WAITING {
-            waiting.dropped += removals.len();
-            return;
-        }
-        waiting.removals.append(&mut removals);
-        self.changed.notify_one();
-    }
-
-    /// Forgets the requests that got no answer, and returns how many removals were dropped since the last call.
-    pub(crate) fn tidy(&self) -> usize {
-        let now_ms = clock::now().unix_ms;
-        for stripe in self.asked.get().into_iter().flatten() {
-            lock(stripe).retain(|_, it| it[0].unix_ms.abs_diff(now_ms) < ANSWER_TIMEOUT_MS);
-        }
-        std::mem::take(&mut lock(&self.waiting).dropped)
-    }
-
-    pub(crate) fn count(&self) -> usize {
-        lock(&self.waiting).removals.len()
-    }
-
-    /// The oldest removals that wait. They stay until [`Self::forget`].
-    pub(crate) fn oldest(&self, limit: usize) -> Vec<Removal> {
-        let waiting = lock(&self.waiting);
-        waiting.removals.iter().take(limit).cloned().collect()
-    }
-
-    /// Forgets the oldest removals. Those of them that are `unfinished` wait again.
-    pub(crate) fn forget(&self, count: usize, unfinished: Vec<Removal>) {
-        let mut waiting = lock(&self.waiting);
-        waiting.removals.drain(..count);
-        waiting.removals.extend(unfinished);
-        self.changed.notify_one();
     }
 }

@@ -260,11 +260,9 @@ pub(super) async fn put_webhook(
     let old = old.find(|it| it.name == change.endpoint.name);
     let endpoint = commit(&context, change).await?.ok_or_else(unexpected)?;
     let digest = |it: &Endpoint| receiver_digest(&it.url);
-    let (recorder, old) = (
-        &context.api.caller.sessions.removals,
-        old.as_ref().map(digest),
-    );
-    recorder.note_url(&endpoint.app, &endpoint.name, old, digest(&endpoint));
+    let (sessions, old) = (&context.api.caller.sessions, old.as_ref().map(digest));
+    (sessions.removals).note_url(&endpoint.app, &endpoint.name, old, digest(&endpoint));
+    sessions.save_removals().await;
     let secret = Some(signature::show_secret(&endpoint.secret));
     Ok(Json(Webhook {
         secret,

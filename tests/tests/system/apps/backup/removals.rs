@@ -460,10 +460,8 @@ fn a_replaced_url_stays_unused_although_the_node_crashes_while_its_share_is_not_
     }
     api.put("/users/eve/sanctions/ban", json!({}));
     let waiting = old.data().join("REMOVALS_WAITING");
-    until("the ban is saved", || {
-        fs::read_to_string(&waiting).is_ok_and(|it| it.contains("is_ban"))
-    });
     old.kill();
+    ensure_contains!(fs::read_to_string(&waiting)?, "is_ban");
     drop(fs::remove_dir_all(manual.folder()));
     fs::rename(unmounted, manual.folder())?;
     old.restart()?;
