@@ -308,9 +308,9 @@ impl Chat {
     /// the token fixes only loses its push subscription and its keys. Once the call has begun, it goes on even if it is
     /// cancelled.
     ///
-    /// With a recovery key it first updates the archive, for at most 15 s. If that fails, the error is `Encryption`,
-    /// and the device stays signed in with all its data. A revoked device always deletes its data. A second update
-    /// takes what was sent or received after the first. If only that fails, the data is deleted, and the error says so.
+    /// With a recovery key it first updates the archive, before and after the outbox, for at most 15 s each. If that
+    /// fails, the error is `Encryption`, and the device stays signed in with its messages. A revoked device always deletes
+    /// its data.
     pub async fn sign_out(&self) -> Result<(), ChatError> {
         self.run_sign_out(false).await
     }

@@ -11,7 +11,8 @@ use chat_client::{Code, HistoryFrom, media::Upload};
 use chat_wire::{frame::MediaReference, ids::ConversationId, media::Address};
 use key::Key;
 pub(crate) use schedule::{
-    awaits_own_messages, back_up_regularly, is_incomplete, is_outdated, may_become_incomplete,
+    awaits_own_messages, back_up_regularly, has_key, is_incomplete, is_outdated,
+    may_become_incomplete,
 };
 
 use crate::{

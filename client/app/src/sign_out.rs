@@ -6,7 +6,7 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::PathBuf,
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -255,28 +255,20 @@ async fn archive(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Archives what was sent or received after [`archive`]. The sign-out cannot be taken back at this point.
-async fn archive_rest(shared: &Shared, link: &Link) -> Result<()> {
-    let is_incomplete = || shared.store.read(recovery::is_incomplete).unwrap_or(false);
-    if !is_incomplete() {
-        return Ok(());
-    }
-    let archived = async { Archive::read(shared, link).await?.back_up().await };
-    let cause = match tokio::time::timeout(ARCHIVE_TIMEOUT, Box::pin(archived)).await {
-        Ok(Ok(())) => return Ok(()),
-        // Another device has deleted the archive.
-        _ if !is_incomplete() => return Ok(()),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "the update has not finished in time".to_owned(),
-    };
-    Err(ChatError::offline(format!(
-        "the device has signed out, but the recovery archive lacks its newest encrypted messages ({cause})"
-    )))
+/// Waits for a connection, and sends the rest of the outbox.
+async fn flush_soon(shared: &Shared) -> Result<Arc<Link>> {
+    let link = shared.online_soon().await?;
+    drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
+    Ok(link)
 }
 
 /// With `discards`, it does not update the recovery archive.
 pub(crate) async fn sign_out(shared: &Shared, discards: bool) -> Result<()> {
-    if !discards {
+    let mut flushed = None;
+    if !discards && shared.store.read(recovery::has_key).unwrap_or(false) {
+        // The first update usually reveals a failure before the uploads are cancelled. The second takes what was sent.
+        Box::pin(archive(shared)).await?;
+        flushed = Some(flush_soon(shared).await);
         Box::pin(archive(shared)).await?;
     }
     let (directory, options) = (&shared.store.directory, &shared.options);
@@ -303,13 +295,11 @@ pub(crate) async fn sign_out(shared: &Shared, discards: bool) -> Result<()> {
     shared.is_signing_out.store(true, Ordering::Relaxed);
     // A full disk must not keep the messages on the device.
     drop(record(true, true));
-    let mut archived = Ok(());
     let left = async {
-        let link = shared.online_soon().await?;
-        drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
-        if !discards {
-            archived = archive_rest(shared, &link).await;
-        }
+        let link = match flushed {
+            Some(link) => link?,
+            None => flush_soon(shared).await?,
+        };
         link.stop_encrypting();
         // These would be lost with the session.
         drop(revoke_earlier(shared, &link.client).await);
@@ -325,7 +315,7 @@ pub(crate) async fn sign_out(shared: &Shared, discards: bool) -> Result<()> {
     directory.erase(&lock)?;
     record(false, left.is_err())?;
     or_missing(fs::remove_file(directory.0.join("lock")))?;
-    left.and(archived)
+    left
 }
 
 /// Cancels the uploads, and waits for the rest of the outbox, the deletions of files and the own messages that the archive needs.

@@ -24,17 +24,21 @@ pub(crate) fn is_outdated(db: &Db<'_>, shared: &Shared) -> Result<bool> {
 
 /// Whether the device has a recovery key, and a change or a message that the archive lacks.
 pub(crate) fn is_incomplete(db: &Db<'_>) -> Result<bool> {
-    Ok(db.setting::<Key>(KEY)?.is_some() && (db.has_changed_chunks()? || awaits_own_messages(db)?))
+    Ok(has_key(db)? && (db.has_changed_chunks()? || awaits_own_messages(db)?))
 }
 
 /// Whether the archive is incomplete, or the device has a recovery key and something left to send.
 pub(crate) fn may_become_incomplete(db: &Db<'_>) -> Result<bool> {
-    Ok(is_incomplete(db)? || db.setting::<Key>(KEY)?.is_some() && db.queued_count()? > 0)
+    Ok(is_incomplete(db)? || has_key(db)? && db.queued_count()? > 0)
+}
+
+pub(crate) fn has_key(db: &Db<'_>) -> Result<bool> {
+    Ok(db.setting::<Key>(KEY)?.is_some())
 }
 
 /// Whether the archive will need an encrypted message that the server has accepted, and whose event has not arrived.
 pub(crate) fn awaits_own_messages(db: &Db<'_>) -> Result<bool> {
-    if db.setting::<Key>(KEY)?.is_none() {
+    if !has_key(db)? {
         return Ok(false);
     }
     let mut accepted = db.accepted_items()?.into_iter();

@@ -247,6 +247,31 @@ async fn a_sign_out_archives_the_message_that_waited_behind_an_upload() -> Resul
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sign_out_keeps_the_message_that_it_has_sent_and_cannot_archive() -> Result<()> {
+    let world = World::start()?;
+    let relay = world.relay(4_000).await?;
+    let ana = world.open_behind("ana", &relay).await?;
+    let id = group(&ana, &[], GroupKind::Encrypted).await?;
+    ana.create_recovery_key().await?;
+    ana.back_up_history().await?;
+    send_file(&ana, id, &world.file("video", 16 << 20)?, "video").await?;
+    ana.send(id, "behind the video").await?;
+    eventually(async || {
+        ensure!(relay.uploaded_bytes() > 100_000, "the upload has not begun");
+        Ok(())
+    })
+    .await?;
+    world.api("PATCH", "/permissions", r#"{"upload": false}"#)?;
+    let refused = ana.sign_out().await;
+    assert!(
+        matches!(refused, Err(ChatError::Encryption { .. })),
+        "{refused:?}"
+    );
+    last_is(&ana, id, "behind the video").await?;
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_sign_out_that_cannot_update_the_archive_erases_only_if_told_or_revoked() -> Result<()> {
     let world = World::start()?;
