@@ -26,7 +26,10 @@ use chat_wire::{
 };
 use futures_util::task::AtomicWaker;
 
-use crate::{ConnectError, DetailedEvent, EventDetails, Extras, State, channel_item::ChannelItem};
+use crate::{
+    ConnectError, DetailedEvent, EventDetails, Extras, State, channel_item::ChannelItem,
+    config::raise_known,
+};
 
 mod events;
 
@@ -176,6 +179,7 @@ enum Ordered {
 struct Begins {
     generation: u32,
     marks_version: u64,
+    highest_id: i64,
 }
 
 struct Waiting {
@@ -314,10 +318,12 @@ impl Arrivals {
         connected: Connected,
         cursor: Option<u64>,
         marks_version: u64,
+        highest_id: i64,
     ) {
         let begins = Begins {
             generation: connected.generation,
             marks_version,
+            highest_id,
         };
         let mut waiting = self.lock();
         waiting.marks_version = marks_version;
@@ -547,6 +553,7 @@ impl Waiting {
     }
 
     fn begin(&mut self, begins: Begins) {
+        self.state.highest_id = begins.highest_id;
         if self.state.generation != begins.generation {
             if self.state.generation != 0 {
                 // The numbers of another generation mean nothing.
@@ -606,6 +613,7 @@ impl Waiting {
                     let event = it.event;
                     *details = (it.details, it.extras);
                     self.state.inbox_seq = event.inbox_seq;
+                    raise_known(&mut self.state.highest_id, event.msg_id);
                     self.taken = self.taken.saturating_add(1);
                     if auto_ack {
                         self.state.acked = event.inbox_seq;
@@ -618,6 +626,7 @@ impl Waiting {
                     head,
                     begins,
                 } => {
+                    self.state.highest_id = 0;
                     if let Some(begins) = begins {
                         self.begin(begins);
                         self.state.marks_version = begins.marks_version;

@@ -201,6 +201,8 @@ pub struct State {
     pub generation: u32,
     /// The last event taken.
     pub inbox_seq: u64,
+    /// No event up to `inbox_seq` has a higher message id. It is 0 if that is unknown.
+    pub highest_id: i64,
     /// The last version of marks taken without a hole.
     pub marks_version: u64,
     /// The last event acknowledged.
@@ -211,6 +213,13 @@ pub struct State {
     /// The last entry taken in each channel: group id → `group_seq`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub channels: BTreeMap<u64, u64>,
+}
+
+/// Raises a [`State::highest_id`] that is known. An event says nothing about the ids before it.
+pub(crate) fn raise_known(highest_id: &mut i64, msg_id: i64) {
+    if *highest_id != 0 {
+        *highest_id = msg_id.max(*highest_id);
+    }
 }
 
 /// The recipient of a message.

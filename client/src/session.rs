@@ -86,6 +86,8 @@ pub(crate) struct Session {
     phase: Phase,
     /// The last event received; none before the first session of a fresh device.
     cursor: Option<u64>,
+    /// See [`State::highest_id`].
+    highest_id: i64,
     generation: u32,
     resume_token: Bytes,
     welcome: Option<Box<frame::Welcome>>,
@@ -136,6 +138,7 @@ impl Session {
             settings,
             phase: Phase::Detached,
             cursor: resume.is_some().then_some(state.inbox_seq),
+            highest_id: state.highest_id,
             generation: state.generation,
             resume_token: Bytes::new(),
             welcome: None,
@@ -217,6 +220,7 @@ impl Session {
                     inbox_seq,
                     marks_version: self.marks.version(),
                     generation: self.generation,
+                    highest_id: self.highest_id,
                     resume_token: self.resume_token.clone(),
                 }),
                 event_credits: Some(self.credits.grant().unwrap_or(0)),

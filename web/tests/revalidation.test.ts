@@ -11,7 +11,7 @@ import { Store } from "../sdk/e2ee/store.js";
 import { storedCopies } from "../sdk/e2ee/transcript.js";
 import { download, listFiles } from "../sdk/media.js";
 import { memoryStorage, type ChatClient, type ChatStorage } from "../sdk/node.js";
-import { readDevice } from "../sdk/storage/records.js";
+import { DEVICE_KEY, readDevice, writeDevice } from "../sdk/storage/records.js";
 import { chatctl } from "./support/chatctl.js";
 import { device, reads } from "./support/encrypted.js";
 import { Server, temporaryDirectory } from "./support/server.js";
@@ -148,7 +148,9 @@ test("after a gap, expired messages and a deleted group leave the storage", asyn
   await reads(later, stays.id, ["new"]);
 });
 
-for (const kind of ["a snapshot of its disk", "a snapshot that causes no gap", "an empty store"]) {
+const PASSED = ["a snapshot whose inbox has passed the cursor", "a snapshot that causes no gap"];
+
+for (const kind of ["a snapshot of its disk", ...PASSED, "an empty store"]) {
   test(`the messages that a server has lost to ${kind} stay on the device`, async (t) => {
     const { server } = await start(t);
     const [storage, snapshot] = [memoryStorage(), join(temporaryDirectory(), "data")];
@@ -175,6 +177,12 @@ for (const kind of ["a snapshot of its disk", "a snapshot that causes no gap", "
     await server.restart();
     const causesGap = kind !== "a snapshot that causes no gap";
     if (!causesGap) {
+      // The cursor of an earlier release has no id.
+      const record = readDevice(await storage.load());
+      delete record.cursor?.highestId;
+      await storage.put(DEVICE_KEY, writeDevice(record));
+    }
+    if (PASSED.includes(kind)) {
       // The inbox and the marks pass the device's cursor.
       const ahead = memoryStorage();
       const [other, cy] = [await server.user("ana", { storage: ahead }), await server.user("cy")];
@@ -186,7 +194,7 @@ for (const kind of ["a snapshot of its disk", "a snapshot that causes no gap", "
         const [own, others] = [await cursor(storage), await cursor(ahead)];
         return others.inboxSeq > own.inboxSeq && others.marksVersion > own.marksVersion;
       });
-      // A node notices a cursor from another history only among the events since its start.
+      // Without an id, a node notices a cursor from another history only among the events since its start.
       await server.kill();
       await server.restart();
     }

@@ -508,7 +508,7 @@ impl Peers {
         if let Request::Attach(attach) = &mut to.request
             && !self.level().has(Feature::DeviceTokens)
         {
-            attach.identity.token_digest = 0;
+            (attach.identity.token_digest, attach.highest_id.0) = (0, 0);
         }
         match ToNode::Request(to) {
             message if self.send_to_node(node, &message) => Forwarded::Sent,

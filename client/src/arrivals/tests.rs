@@ -40,7 +40,7 @@ fn connected(generation: u32) -> Connected {
 #[test]
 fn the_state_names_what_was_taken_and_nothing_that_only_waits() {
     let (arrivals, mut events) = arrivals(true);
-    arrivals.push_connected(connected(1), Some(3), 0);
+    arrivals.push_connected(connected(1), Some(3), 0, 0);
     arrivals.push_events(vec![event(4), event(5)]);
     arrivals.push_receipt(receipt(2, 1), 1);
     assert_eq!(arrivals.state(), State::default());
@@ -88,9 +88,9 @@ fn without_auto_ack_only_the_application_acknowledges() {
 #[test]
 fn the_numbers_of_an_old_generation_are_not_acknowledged_in_the_new_one() {
     let (arrivals, mut events) = arrivals(true);
-    arrivals.push_connected(connected(1), Some(0), 0);
+    arrivals.push_connected(connected(1), Some(0), 0, 0);
     arrivals.push_events(vec![event(900)]);
-    arrivals.push_connected(connected(2), None, 7);
+    arrivals.push_connected(connected(2), None, 7, 0);
     arrivals.push_gap(1, 3);
     events.try_recv();
     events.try_recv();
@@ -115,9 +115,9 @@ fn the_numbers_of_an_old_generation_are_not_acknowledged_in_the_new_one() {
 #[test]
 fn a_gap_below_the_cursor_drops_the_numbers_that_the_server_has_lost() {
     let (arrivals, mut events) = arrivals(true);
-    arrivals.push_connected(connected(1), Some(0), 40);
+    arrivals.push_connected(connected(1), Some(0), 40, 0);
     arrivals.push_events(vec![event(900)]);
-    arrivals.push_connected(connected(1), None, 7);
+    arrivals.push_connected(connected(1), None, 7, 0);
     arrivals.push_gap(1, 3);
     while events.try_recv().is_some() {}
     let state = arrivals.state();
@@ -133,7 +133,7 @@ fn a_disconnect_is_reported_before_the_next_connection() {
     for _ in 0..2 {
         arrivals.push_disconnected("in vain".into(), Duration::ZERO);
     }
-    arrivals.push_connected(connected(1), Some(0), 0);
+    arrivals.push_connected(connected(1), Some(0), 0, 0);
     let mut reported = || events.try_recv();
     assert!(matches!(reported(), Some(Incoming::Disconnected { .. })));
     assert!(matches!(reported(), Some(Incoming::Connected(_))));
@@ -145,7 +145,7 @@ fn everything_that_waits_has_its_bound() {
     let (arrivals, mut events) = arrivals(true);
     for _ in 0..MAX_SIGNALS * 2 {
         arrivals.push_signal(Incoming::Typing(frame::Typing::default()));
-        arrivals.push_connected(connected(1), Some(0), 0);
+        arrivals.push_connected(connected(1), Some(0), 0, 0);
         arrivals.push_disconnected("again".into(), Duration::ZERO);
     }
     for conversation in 0..MAX_MARKS as u64 * 2 {
@@ -256,9 +256,9 @@ fn a_receipt_that_waits_does_not_go_back() {
 #[test]
 fn a_gap_within_a_session_has_nothing_of_the_one_before() {
     let (arrivals, mut events) = arrivals(true);
-    arrivals.push_connected(connected(1), None, 7);
+    arrivals.push_connected(connected(1), None, 7, 0);
     arrivals.push_disconnected("lost".into(), Duration::ZERO);
-    arrivals.push_connected(connected(2), Some(3), 9);
+    arrivals.push_connected(connected(2), Some(3), 9, 0);
     arrivals.push_gap(5, 6);
     while events.try_recv().is_some() {}
     let state = arrivals.state();

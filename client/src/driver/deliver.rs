@@ -213,9 +213,12 @@ impl Driver {
             transport: self.transport_kind,
             attempts: self.attempts,
         };
-        self.shared
-            .arrivals
-            .push_connected(connected, attached.cursor, attached.marks_version);
+        self.shared.arrivals.push_connected(
+            connected,
+            attached.cursor,
+            attached.marks_version,
+            attached.highest_id,
+        );
         if let Some(ready) = self.ready.take()
             && ready.send(Ok(())).is_err()
         {

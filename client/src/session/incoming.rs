@@ -7,7 +7,7 @@ use chat_proto::{
 use chat_wire::{error::Code, frame, ids::UserId};
 
 use super::{Attached, Output, Phase, ReceiptOutcome, SHORTEST_HEARTBEAT_MS, Session, Verdict};
-use crate::{DetailedEvent, Moderated, Refused, channel_item::ChannelItem};
+use crate::{DetailedEvent, Moderated, Refused, channel_item::ChannelItem, config::raise_known};
 
 impl Session {
     /// Handles one frame from the server.
@@ -108,7 +108,12 @@ impl Session {
         user != 0 && self.only_user.is_some_and(|it| it != user)
     }
 
-    fn welcomed(&mut self, now_ms: u64, welcome: frame::Welcome, out: &mut Vec<Output>) {
+    fn welcomed(
+        &mut self,
+        now_ms: u64,
+        welcome: chat_proto::frame::Welcome,
+        out: &mut Vec<Output>,
+    ) {
         let resuming = self.cursor.is_some();
         self.credits.welcomed(now_ms);
         self.user = welcome.user;
@@ -166,7 +171,7 @@ impl Session {
             self.cursor = Some(gap.head);
             self.attached(None, out);
         } else {
-            self.cursor = Some(gap.head);
+            (self.cursor, self.highest_id) = (Some(gap.head), 0);
         }
         out.push(Output::Gap(gap.oldest, gap.head));
     }
@@ -176,6 +181,7 @@ impl Session {
             return;
         };
         self.phase = Phase::Attached;
+        self.highest_id = welcome.highest_id;
         if self.generation != welcome.generation {
             if self.generation != 0 {
                 // A restore may have lost what was acknowledged after the backup.
@@ -200,6 +206,7 @@ impl Session {
             generation: welcome.generation,
             capabilities: self.capabilities,
             inbox_head: welcome.inbox_head,
+            highest_id: welcome.highest_id,
             server_time_ms: welcome.server_time_ms,
             cursor,
             marks_version: self.marks.version(),
@@ -240,6 +247,7 @@ impl Session {
         self.cursor = Some(cursor);
         let mut items = Vec::new();
         for event in &events {
+            raise_known(&mut self.highest_id, event.msg_id);
             self.seen.raise(event.conversation, event.msg_id);
             self.channels.inbox_event(event, &mut items);
         }

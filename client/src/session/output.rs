@@ -81,6 +81,7 @@ pub(crate) struct Attached {
     pub(crate) generation: u32,
     pub(crate) capabilities: Capabilities,
     pub(crate) inbox_head: u64,
+    pub(crate) highest_id: i64,
     pub(crate) server_time_ms: u64,
     /// Where events go on; `None` if a gap follows.
     pub(crate) cursor: Option<u64>,

@@ -33,12 +33,12 @@ export class Inbox {
 
   welcomed(session: Session, welcome: Welcome): void {
     const { record } = this.device;
-    const { inboxHead, marksVersion, generation } = welcome;
+    const { inboxHead, marksVersion, generation, highestId } = welcome;
     this.#session = session;
     this.#welcome = welcome;
     this.#acknowledged = 0n;
     this.#isResumed = !record.cursor;
-    record.cursor ??= { inboxSeq: inboxHead, marksVersion, generation };
+    record.cursor ??= { inboxSeq: inboxHead, marksVersion, generation, highestId };
     record.cursor.generation ||= generation;
   }
 
@@ -47,6 +47,7 @@ export class Inbox {
     this.#isResumed = true;
     this.#acknowledge(from);
     const { record } = this.device;
+    if (record.cursor) record.cursor.highestId = this.#welcome?.highestId ?? 0n;
     const marks = record.marks;
     record.marks = marks.filter(([conversation]) => !this.#sentMarks.delete(conversation));
     for (const [conversation, seenUpTo] of marks)
@@ -57,10 +58,12 @@ export class Inbox {
   gap({ oldest, head }: Gap): void {
     if (!this.#welcome) return;
     const { marksVersion, generation } = this.#welcome;
+    // A later GAP skips events that WELCOME does not cover.
+    const highestId = this.#isResumed ? 0n : this.#welcome.highestId;
     const { record } = this.device;
     // Retention explains a gap only if it has deleted the next event.
     if (oldest <= (record.cursor?.inboxSeq ?? 0n) + 1n) record.restores = (record.restores ?? 0) + 1;
-    record.cursor = { inboxSeq: head, marksVersion, generation };
+    record.cursor = { inboxSeq: head, marksVersion, generation, highestId };
     record.marks = [];
     this.#isResumed = true;
     void this.device.save();
@@ -73,6 +76,7 @@ export class Inbox {
     if (!cursor || !session) return [];
     const fresh = events.filter((event) => event.inboxSeq > cursor.inboxSeq);
     if (fresh.length > 0) this.publish(fresh);
+    for (const { msgId } of fresh) cursor.highestId &&= max(cursor.highestId, msgId);
     const upTo = (cursor.inboxSeq = fresh.at(-1)?.inboxSeq ?? cursor.inboxSeq);
     void this.device.save().then((isStored) => {
       if (session !== this.#session) return;

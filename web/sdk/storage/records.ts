@@ -42,7 +42,7 @@ export interface DeviceRecord {
   owner?: string;
   /** The user, if the option `cache` is set. */
   me?: Omit<Me, "pushPublicKey">;
-  cursor?: { inboxSeq: bigint; marksVersion: bigint; generation: number };
+  cursor?: { inboxSeq: bigint; marksVersion: bigint; generation: number; highestId?: bigint };
   /** How many gaps a restore of the server has caused. That of a disk's snapshot keeps the generation. */
   restores?: number;
   /** The server's clock minus ours. */

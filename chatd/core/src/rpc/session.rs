@@ -97,6 +97,8 @@ pub struct Attach {
     pub device: DeviceId,
     /// Where the device resumes, if it does.
     pub resume: Option<Resume>,
+    /// No event that the device has received has a higher id. It is 0 if that is unknown.
+    pub highest_id: MsgId,
     /// The client's encoding, by which the host limits the size of a batch of events.
     pub encoding: Encoding,
     /// The number of events that the session accepts before its first CREDIT.
@@ -116,7 +118,9 @@ pub struct Attach {
 impl Attach {
     /// The newest feature whose fields it has, if peer protocol 6 lacks any of them.
     pub(crate) const fn feature(&self) -> Option<Feature> {
-        if self.identity.token_digest != 0 {
+        if self.highest_id.0 != 0 {
+            Some(Feature::LostCursors)
+        } else if self.identity.token_digest != 0 {
             Some(Feature::DeviceTokens)
         } else if self.identity.issued_ms.is_some() || !self.device_name.is_empty() {
             Some(Feature::Accounts)
@@ -276,14 +280,18 @@ pub struct ShardState {
     pub level: Level,
     /// The highest message id that the shard has assigned, or 0 without [`Feature::Vouching`].
     pub highest_id: MsgId,
+    /// An upper bound on the ids in the user's inbox, or 0 without [`Feature::LostCursors`].
+    pub inbox_bound: MsgId,
 }
 
 impl ShardState {
-    pub(crate) fn new(level: Level, highest_id: MsgId) -> Self {
+    pub(crate) fn new(level: Level, highest_id: MsgId, inbox_bound: MsgId) -> Self {
         let highest_id = level.has(Feature::Vouching).then_some(highest_id);
+        let inbox_bound = level.has(Feature::LostCursors).then_some(inbox_bound);
         Self {
             level,
             highest_id: highest_id.unwrap_or_default(),
+            inbox_bound: inbox_bound.unwrap_or_default(),
         }
     }
 }

@@ -12,6 +12,7 @@ mod cut;
 mod dry_run;
 mod effects;
 mod linearizable;
+mod lost_cursors;
 mod moves;
 mod propose;
 mod rate_limit;

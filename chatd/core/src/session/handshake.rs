@@ -152,6 +152,7 @@ impl Session {
         self.state = State::Attaching {
             until_ms: now.mono_ms + self.settings.attach_timeout_ms,
             event_credits,
+            highest_id: resume.map_or(0, |it| it.highest_id),
         };
         out.extend(self.attach_request(now).map(Output::Submit));
     }
@@ -272,6 +273,7 @@ impl Session {
                 bulk: self.bulk_credits,
             }),
             inbox_head: attached.inbox_head,
+            highest_id: attached.shard.inbox_bound.0,
             generation: attached.generation,
             resume_token: self.resume_token(identity.user, attached.generation),
             capabilities: self.offered_capabilities(),

@@ -17,7 +17,7 @@ use chat_proto::{
     capability::Capability,
     error::{Code, Refusal},
     frame::{self, Body},
-    ids::{ConversationId, GroupId, ShardId},
+    ids::{ConversationId, GroupId, MsgId, ShardId},
 };
 
 use super::interface::Output;
@@ -265,6 +265,10 @@ impl Session {
             identity,
             device: self.device,
             resume: place.resume,
+            highest_id: match self.state {
+                State::Attaching { highest_id, .. } => MsgId(highest_id),
+                _ => MsgId(0),
+            },
             encoding: self.encoding,
             event_credits: self.window.open(),
             foreground: !self.capabilities.has(Capability::ReadOnly),

@@ -91,7 +91,11 @@ pub(super) enum State {
         hello: Box<frame::Hello>,
     },
     /// The session waits for the user's shard to attach it.
-    Attaching { until_ms: u64, event_credits: u32 },
+    Attaching {
+        until_ms: u64,
+        event_credits: u32,
+        highest_id: i64,
+    },
     /// The session is attached, and serves requests.
     Live,
     /// The session has ended, and writes nothing more.

@@ -108,6 +108,13 @@ pub(crate) fn highest_ahead(shard: &View<'_>, head: &Head) -> MsgId {
     }
 }
 
+/// An upper bound on an inbox's ids. The clock covers the events from before format 3, which the head does not count.
+pub(crate) fn inbox_bound(shard: &View<'_>, head: &Head) -> MsgId {
+    let clock_ms = shard.context.ts_ms.saturating_sub(MSG_ID_EPOCH_MS);
+    let ms = head.newest_ms.max(clock_ms).min(MSG_ID_MAX_MS);
+    MsgId::new(ms, ShardId(MAX_SHARD), MSG_ID_MAX_COUNTER)
+}
+
 /// The cutoff of the erasures of a conversation's users, which would cover a new account's message with a lower id.
 fn erased_through(shard: &View<'_>, conversation: Conversation) -> Stepped<MsgId> {
     let users = match conversation {

@@ -121,6 +121,8 @@ pub(crate) struct Person {
     pub(crate) heard: BTreeMap<(u64, u64, u64), i64>,
     /// The last event that it keeps.
     pub(crate) inbox_seq: u64,
+    /// What its next HELLO states, so that a wrong GAP fails rule 3.
+    highest_id: i64,
     /// (from, to) → the number of the last message, in the order of the inbox.
     pub(crate) last: BTreeMap<(u64, u64), u64>,
     /// msgIds by (to, number), as they were acknowledged.
@@ -252,6 +254,7 @@ impl Person {
         let resume = frame::Resume {
             inbox_seq: self.inbox_seq,
             generation: self.generation,
+            highest_id: self.highest_id,
             ..frame::Resume::default()
         };
         Body::Hello(frame::Hello {

@@ -147,6 +147,7 @@ fn session() -> Vec<(&'static str, Frame)> {
         marks_version: 7,
         generation: GENERATION,
         resume_token: Bytes::from_static(&[0xfb, 0xff, 0xfe]),
+        highest_id: 0,
     };
     let refusal = Refusal {
         code: Code::RateLimited,
@@ -187,6 +188,7 @@ fn session() -> Vec<(&'static str, Frame)> {
         (
             "welcome",
             Body::Welcome(Welcome {
+                highest_id: 0,
                 version: 1,
                 session: 99,
                 user: bob(),

@@ -14,7 +14,7 @@ use prost::Message as _;
 
 use super::{RepairMessage, Segments, SessionCount, ToNode};
 use crate::base::codec::{Codec, codec_enum, codec_protobuf, codec_struct, put_length};
-use crate::base::level::Level;
+use crate::base::level::{Feature, Level};
 use crate::replication::topology::placement::Placement;
 use crate::rpc::between_shards::size::SizeReport;
 use crate::rpc::between_shards::{OutboxApplied, OutboxItem, ShardMessage, ShardPayload};
@@ -255,6 +255,9 @@ impl Codec for ShardState {
         if self.level > Level(3) {
             self.level.0.put(out);
         }
+        if self.level.has(Feature::LostCursors) {
+            self.inbox_bound.put(out);
+        }
     }
 
     fn take(from: &mut Bytes) -> Option<Self> {
@@ -263,7 +266,11 @@ impl Codec for ShardState {
         }
         let highest_id = MsgId::take(from)?;
         let level = Level(if from.is_empty() { 3 } else { u32::take(from)? });
-        Some(Self { level, highest_id })
+        let mut state = Self::new(level, highest_id, MsgId(0));
+        if level.has(Feature::LostCursors) {
+            state.inbox_bound = MsgId::take(from)?;
+        }
+        Some(state)
     }
 }
 
@@ -362,7 +369,7 @@ impl<const N: usize> Codec for [u8; N] {
 }
 
 /// An Attach is the last field of its frame. The token's time of issue and the device's name follow
-/// the fields of protocol 6, and take no bytes if both are absent. The token's digest follows them, unless it is 0.
+/// the fields of protocol 6, and take no bytes if both are absent. The same holds for the token's digest and the highest id.
 impl Codec for Attach {
     fn put(&self, out: &mut BytesMut) {
         self.session.put(out);
@@ -378,8 +385,8 @@ impl Codec for Attach {
             self.identity.issued_ms.put(out);
             self.device_name.put(out);
         }
-        if self.identity.token_digest != 0 {
-            self.identity.token_digest.put(out);
+        if self.identity.token_digest != 0 || self.highest_id.0 != 0 {
+            (self.identity.token_digest, self.highest_id).put(out);
         }
     }
 
@@ -397,6 +404,7 @@ impl Codec for Attach {
             },
             device: Codec::take(from)?,
             resume: Codec::take(from)?,
+            highest_id: MsgId(0),
             encoding: Codec::take(from)?,
             event_credits: Codec::take(from)?,
             foreground: Codec::take(from)?,
@@ -409,7 +417,8 @@ impl Codec for Attach {
             (attach.identity.issued_ms, attach.device_name) = Codec::take(from)?;
         }
         if !from.is_empty() {
-            attach.identity.token_digest = u64::take(from).filter(|it| *it != 0)?;
+            (attach.identity.token_digest, attach.highest_id) =
+                Codec::take(from).filter(|it| *it != (0, MsgId(0)))?;
         }
         Some(attach)
     }

@@ -56,6 +56,7 @@ fn attach(resume: Option<Resume>) -> Request {
         foreground: true,
         attachment: 2,
         hello_s: 0,
+        highest_id: MsgId(0),
         device_name: String::new(),
         reattach: Some(Reattach {
             first: 3,
@@ -566,7 +567,7 @@ fn an_attach_with_a_time_of_issue_or_a_device_name_needs_protocol_7_unless_it_is
 fn the_digest_of_a_token_and_the_recipients_of_a_signal_need_protocol_11() {
     let (mut request, shard, epoch) = (attach(None), ShardId(3), 1);
     if let Request::Attach(attach) = &mut request {
-        attach.identity.token_digest = 5;
+        (attach.identity.token_digest, attach.highest_id) = (5, MsgId(6));
     }
     let signal = ShardMessage {
         from: shard,
@@ -619,8 +620,11 @@ fn an_encrypted_message_needs_protocol_7() {
 fn the_state_of_a_shard_names_only_levels_above_3() {
     let mut id = BytesMut::new();
     MsgId(9).put(&mut id);
-    for (level, expected) in [(0, Less), (3, Equal), (4, Greater)] {
-        let (state, mut encoded) = (ShardState::new(Level(level), MsgId(9)), BytesMut::new());
+    for (level, expected) in [(0, Less), (3, Equal), (4, Greater), (7, Greater)] {
+        let (state, mut encoded) = (
+            ShardState::new(Level(level), MsgId(9), MsgId(8)),
+            BytesMut::new(),
+        );
         state.put(&mut encoded);
         assert_eq!(encoded.cmp(&id), expected, "level {level}");
         assert_eq!(ShardState::take(&mut encoded.freeze()), Some(state));

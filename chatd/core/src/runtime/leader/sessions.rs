@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
-    event::Header,
     ids::{ConversationId, DeviceId, MsgId, SessionId, UserId},
     limits::{EVENT_BATCH, Limits},
 };
@@ -24,7 +23,6 @@ use crate::runtime::shared::Shared;
 use crate::runtime::state_machine::Run;
 use crate::schema::command::{Command, attach};
 use crate::schema::rows::erasure;
-use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::view::Context;
 use crate::shard::conversation::receipts;
 use crate::shard::effects::Answer;
@@ -33,10 +31,6 @@ use crate::shard::leader::delivery::Feed;
 /// The most events that an unknown device acknowledges by resuming. They are the newest that it claims
 /// to have.
 const UNKNOWN_EVENTS: u64 = EVENT_BATCH as u64;
-/// The most events that are read to tell whether a cursor is from another history.
-const EXAMINED_EVENTS: usize = 16;
-/// The most devices whose cursor from another history a leader remembers.
-const MAX_LOST_CURSORS: usize = 100_000;
 /// The range of seconds between two HELLOs of a client that gave up on the first.
 const GIVEN_UP_S: RangeInclusive<u32> = 2..=60;
 
@@ -200,6 +194,7 @@ impl<S: ShardStore> Leading<'_, S> {
             oldest,
             marks_version,
             highest_id,
+            inbox_bound,
             seen_ms,
             ..
         } = *answer
@@ -255,7 +250,7 @@ impl<S: ShardStore> Leading<'_, S> {
             resumed,
             limits: self.limits(shared),
             allowance,
-            shard: ShardState::new(self.state.level(), highest_id),
+            shard: ShardState::new(self.state.level(), highest_id, inbox_bound),
         };
         // A client may have sent requests behind its HELLO, and they are served once it is attached.
 
@@ -318,57 +313,6 @@ impl<S: ShardStore> Leading<'_, S> {
         if acked > has {
             acks.ack(now_ms, user, device, has, acked);
         }
-    }
-
-    /// Whether the cursor that a device claims is from another history. If so, the leader remembers it.
-    fn note_lost_cursor(&mut self, attach: &Attach, acked: u64, head: u64, seen_ms: u64) -> bool {
-        let generation = self.state.generation();
-        let user = attach.identity.user;
-        let noted = (self.leader.sessions.lost_cursors).remove(&(user, attach.device));
-        // A cursor of another generation gets GAP anyway, and its next one may have the same number.
-        let resume = attach
-            .resume
-            .filter(|it| [0, generation].contains(&it.generation));
-        let Some(claimed) = resume.map(|it| it.inbox_seq) else {
-            return false;
-        };
-        let is_new = claimed > head || self.was_never_sent(user, acked, claimed, seen_ms);
-        let lost = &mut self.leader.sessions.lost_cursors;
-        let is_lost = noted == Some(claimed) || is_new;
-        if is_lost && lost.len() < MAX_LOST_CURSORS {
-            lost.insert((user, attach.device), claimed);
-        }
-        is_lost
-    }
-
-    /// Whether a device claims an event of this term, although it has had no session in it. The device then has another
-    /// event with that number, from before the cluster was put back from a disk snapshot. A shard's ids
-    /// rise, so they show the term of an event. The last few events of the claim are examined.
-    fn was_never_sent(&self, user: UserId, acked: u64, claimed: u64, seen_ms: u64) -> bool {
-        if !(1..self.leader.earliest_seen_ms).contains(&seen_ms) {
-            return false;
-        }
-        let is_of_this_term = |inbox_seq| {
-            // Delivery reports a row that is unreadable.
-            let stored = self
-                .state
-                .replica
-                .store()
-                .header(&keys::event(user.key(), inbox_seq));
-            let id = stored
-                .ok()
-                .flatten()
-                .and_then(|it| Header::stored_msg_id(&it));
-            id.filter(|it| !it.is_imported()).is_some_and(|it| {
-                let delivered = self.leader.delivered_ids.get(&it.shard());
-                it.shard() == self.state.id && it > self.leader.inherited_id
-                    || delivered.is_some_and(|ids| ids.contains(&it))
-            })
-        };
-        (acked.saturating_add(1)..=claimed)
-            .rev()
-            .take(EXAMINED_EVENTS)
-            .any(is_of_this_term)
     }
 
     /// The device's session of the same kind: its own, or its read-only one.

@@ -12,7 +12,7 @@ impl Person {
                     "rule 1: the inbox of p{} ends before what was delivered",
                     self.number
                 );
-                self.generation = welcome.generation;
+                (self.generation, self.highest_id) = (welcome.generation, welcome.highest_id);
                 self.attached = true;
                 self.operating.is_offered = welcome.capabilities.iter().any(|it| it == "edits");
             }
@@ -24,7 +24,7 @@ impl Person {
                     "rule 3: events of p{} are gone: {gap:?}",
                     self.number
                 );
-                self.inbox_seq = gap.head;
+                (self.inbox_seq, self.highest_id) = (gap.head, 0);
                 self.gaps += 1;
             }
             Body::Event(batch) => {
@@ -159,6 +159,9 @@ impl Person {
             self.number
         );
         self.inbox_seq = event.inbox_seq;
+        if self.highest_id != 0 {
+            self.highest_id = self.highest_id.max(event.msg_id);
+        }
         if self.keeps_copy(event) {
             return;
         }

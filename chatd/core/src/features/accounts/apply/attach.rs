@@ -99,6 +99,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
         permit,
         Answer::Attached {
             highest_id: MsgId(last.msg_id).max(message_id::highest_ahead(shard, &head)),
+            inbox_bound: message_id::inbox_bound(shard, &head),
             head: head.seq,
             cursor,
             oldest: find_oldest_seq(

@@ -300,6 +300,7 @@ pub(super) fn attach(session: u64) -> ToShard {
         foreground: true,
         attachment: 1,
         hello_s: 0,
+        highest_id: chat_proto::ids::MsgId(0),
         device_name: String::new(),
         reattach: None,
     };
