@@ -201,7 +201,7 @@ pub struct State {
     pub generation: u32,
     /// The last event taken.
     pub inbox_seq: u64,
-    /// No event up to `inbox_seq` has a higher message id. It is 0 if that is unknown.
+    /// No message up to `inbox_seq` has a higher id. It is 0 if that is unknown.
     pub highest_id: i64,
     /// The last version of marks taken without a hole.
     pub marks_version: u64,

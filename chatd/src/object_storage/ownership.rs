@@ -174,7 +174,8 @@ impl Ownership {
         };
         let repository = match &self.lists {
             (Some(source), _) if backup.is_some() => source.open()?,
-            (_, Some(destination)) => destination.open()?,
+            // In a location of its own, a cluster from disk snapshots would take its own backups for the source's.
+            (_, Some(destination)) if self.shares_backups(copy).await? => destination.open()?,
             _ => return Ok(false),
         };
         let sources = BTreeSet::from_iter(copy.holder.ancestors.iter().copied().chain([of.source]));
@@ -182,6 +183,13 @@ impl Ownership {
         // A cluster deletes the lists that precede its oldest backup.
         let oldest_ms = ids.iter().filter_map(|it| time_of_id(&it.1)).min();
         Ok(oldest_ms.is_some_and(|it| it > needed_ms))
+    }
+
+    async fn shares_backups(&self, copy: &Standing) -> Result<bool> {
+        match &self.backups {
+            Some(location) => Ok(location.access(copy).await?.is_read_only),
+            None => Ok(false),
+        }
     }
 
     /// Whether anybody has asked this copy to delete something that can have a file. It records the first such request.

@@ -228,7 +228,8 @@ async fn take_over(
     let has_stopped = ownership.has_source_stopped(standing).await?;
     // This follows the look at the lease, because a running source goes on deleting lists.
     if ownership.lacks_removals(standing).await? {
-        removal_list::report(&settings.data, &[OUTDATED.to_owned()])?;
+        let gap = "All removals between this cluster's restore and the source's oldest backup: their lists have expired.";
+        removal_list::report(&settings.data, &[gap.to_owned()])?;
         bail!(OUTDATED);
     }
     if !has_stopped {

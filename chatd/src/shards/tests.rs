@@ -245,7 +245,7 @@ fn attach_of(registration: &Registration, name: &str) -> Attach {
         foreground: true,
         attachment: 1,
         hello_s: 0,
-        highest_id: chat_proto::ids::MsgId(0),
+        highest_id: MsgId(0),
         device_name: String::new(),
         reattach: None,
     }

@@ -218,14 +218,14 @@ fn is_device_revoked(error: &ChatError) -> bool {
 
 /// Updates the recovery archive before a sign-out, and fails if that would lose messages. A revoked device cannot
 /// update it, and must keep nothing.
-async fn archive(shared: &Shared) -> Result<()> {
+async fn archive(shared: &Shared, link: &Result<Arc<Link>>) -> Result<()> {
     // A database that cannot be read has no messages to lose.
     let holds = |test: fn(&Db<'_>) -> Result<bool>| shared.store.read(test).unwrap_or(false);
     if !holds(recovery::may_become_incomplete) {
         return Ok(());
     }
     let updated = async {
-        let link = shared.online_soon().await?;
+        let link = link.clone()?;
         let sent = shared.store.wait(|db| {
             Ok((db.queued_count()? == 0 && !recovery::awaits_own_messages(db)?).then_some(()))
         });
@@ -255,21 +255,23 @@ async fn archive(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Waits for a connection, and sends the rest of the outbox.
-async fn flush_soon(shared: &Shared) -> Result<Arc<Link>> {
-    let link = shared.online_soon().await?;
-    drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
-    Ok(link)
+/// Sends the rest of the outbox for a few seconds, if the device is connected.
+async fn flush_briefly(shared: &Shared, link: &Result<Arc<Link>>) {
+    if link.is_ok() {
+        drop(tokio::time::timeout(FLUSH_TIMEOUT, flush(shared)).await);
+    }
 }
 
 /// With `discards`, it does not update the recovery archive.
 pub(crate) async fn sign_out(shared: &Shared, discards: bool) -> Result<()> {
     let mut flushed = None;
     if !discards && shared.store.read(recovery::has_key).unwrap_or(false) {
+        let link = shared.online_soon().await;
         // The first update usually reveals a failure before the uploads are cancelled. The second takes what was sent.
-        Box::pin(archive(shared)).await?;
-        flushed = Some(flush_soon(shared).await);
-        Box::pin(archive(shared)).await?;
+        Box::pin(archive(shared, &link)).await?;
+        flush_briefly(shared, &link).await;
+        Box::pin(archive(shared, &link)).await?;
+        flushed = Some(link);
     }
     let (directory, options) = (&shared.store.directory, &shared.options);
     let mut servers = shared.store.read(|db| db.servers()).unwrap_or_default();
@@ -296,9 +298,12 @@ pub(crate) async fn sign_out(shared: &Shared, discards: bool) -> Result<()> {
     // A full disk must not keep the messages on the device.
     drop(record(true, true));
     let left = async {
-        let link = match flushed {
-            Some(link) => link?,
-            None => flush_soon(shared).await?,
+        let link = if let Some(link) = flushed {
+            link?
+        } else {
+            let link = shared.online_soon().await;
+            flush_briefly(shared, &link).await;
+            link?
         };
         link.stop_encrypting();
         // These would be lost with the session.

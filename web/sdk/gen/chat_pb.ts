@@ -795,7 +795,8 @@ export type Resume = Message$1<"chat.v1.Resume"> & {
   resumeToken: Uint8Array;
 
   /**
-   * `highest_id` of WELCOME, raised to the `msg_id` of each later event. It is 0 if unknown.
+   * `highest_id` of WELCOME, raised to the `msg_id` of each later event. It is 0, and
+   * stays so, if WELCOME had none or a GAP has come later in the session.
    *
    * @generated from field: int64 highest_id = 5;
    */
@@ -916,7 +917,7 @@ export type Welcome = Message$1<"chat.v1.Welcome"> & {
   pushPublicKey: Uint8Array;
 
   /**
-   * No event up to `inbox_head` has a higher `msg_id`. It is 0 before feature level 7.
+   * No message up to `inbox_head` has a higher `msg_id`. It is 0 before feature level 7.
    *
    * @generated from field: int64 highest_id = 15;
    */

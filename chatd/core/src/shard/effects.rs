@@ -86,7 +86,7 @@ pub(crate) enum Answer {
         seen_ms: u64,
         /// The highest message id that this shard has assigned, or that a wrong clock has put into the inbox.
         highest_id: MsgId,
-        /// No event of the inbox has a higher id.
+        /// No message of the inbox has a higher id.
         inbox_bound: MsgId,
     },
     /// The answer to a SEND.

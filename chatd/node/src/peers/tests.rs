@@ -424,7 +424,7 @@ fn a_session_that_goes_on_where_the_queue_is_full_comes_again() {
         foreground: true,
         attachment: 1,
         hello_s: 0,
-        highest_id: chat_proto::ids::MsgId(0),
+        highest_id: MsgId(0),
         device_name: String::new(),
         reattach: None,
     };

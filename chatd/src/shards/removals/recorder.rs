@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::Result;
-use chat_proto::{frame::Body, ids::SessionId};
+use chat_proto::{error::Code, frame::Body, ids::SessionId};
 use chatd_core::rpc::request::Request;
 use chatd_core::rpc::session::ToSession;
 
@@ -96,15 +96,24 @@ impl Recorder {
     }
 
     fn confirmed_by(&self, session: SessionId, answer: &ToSession) -> Option<Vec<Removal>> {
-        let stripes = self.asked.get()?;
+        let asked = &self.asked.get()?[session.number as usize % STRIPES];
         let (req, is_success) = match answer {
             ToSession::Answer { req, .. } | ToSession::Sent { req, .. } => (*req, true),
             ToSession::Refused { req, .. } => (*req, false),
             // The reply to a call has no number, because each call has a mailbox of its own.
             ToSession::Service(_) => (1, true),
+            // This confirms a sign-out. The request stays, so that its own answer waits behind this one.
+            ToSession::Close(refusal) if refusal.code == Code::BadToken => {
+                let asked = lock(asked);
+                let own = asked
+                    .iter()
+                    .filter(|((of, _), _)| *of == session)
+                    .flat_map(|(_, it)| it);
+                return Some(own.filter(|it| it.is_sign_out).cloned().collect());
+            }
             _ => return None,
         };
-        let asked = lock(&stripes[session.number as usize % STRIPES]).remove(&(session, req));
+        let asked = lock(asked).remove(&(session, req));
         let mut removals = asked.filter(|_| is_success)?;
         let unix_ms = clock::now().unix_ms;
         removals.retain_mut(|it| {
@@ -190,5 +199,49 @@ impl Recorder {
         waiting.removals.extend(unfinished);
         waiting.saved = 0;
         self.changed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chat_proto::{error::Refusal, ids::NodeId};
+    use chatd_core::rpc::session::Origin;
+    use chatd_core::schema::command::accounts::{Account, AccountChange, RevokeDevice};
+
+    use super::*;
+
+    #[test]
+    fn nothing_confirms_a_sign_out_before_it_is_on_the_disk() {
+        let (data, recorder) = (tempfile::tempdir().unwrap(), Recorder::default());
+        recorder.start(data.path()).unwrap();
+        let session = SessionId {
+            node: NodeId(1),
+            start: 1,
+            number: 1,
+        };
+        let revoke = RevokeDevice {
+            device: 7,
+            is_sign_out: true,
+            ..RevokeDevice::default()
+        };
+        let account = Box::new(Account {
+            change: Some(AccountChange::RevokeDevice(revoke)),
+            ..Account::default()
+        });
+        let origin = Origin { session, req: 3 };
+        recorder.note_request(&Request::Account { origin, account });
+        let close = ToSession::Close(Refusal::new(Code::BadToken, "this device was revoked"));
+        let done = ToSession::Answer {
+            req: 3,
+            body: Body::Done(chat_proto::frame::Done::default()),
+        };
+        assert_eq!(recorder.hold(session, close.clone()), None);
+        assert_eq!(recorder.hold(session, done.clone()), None);
+        assert_eq!(recorder.hold(session, close.clone()), Some(close.clone()));
+        let (saved, answers) = recorder.save();
+        saved.unwrap();
+        assert_eq!(answers, [(session, close), (session, done)]);
+        let left = Journal::open(data.path()).unwrap().1;
+        assert_eq!(left[0].subject, Subject::Device { user: 0, device: 7 });
     }
 }

@@ -46,12 +46,14 @@ impl<S: ShardStore> Leading<'_, S> {
         is_lost
     }
 
-    /// Whether a device claims an event whose id is above all that it knows.
-    fn was_never_received(&self, attach: &Attach, acked: u64, claimed: u64) -> bool {
+    /// Whether a device claims a message whose id is above all that it knows.
+    pub(super) fn was_never_received(&self, attach: &Attach, acked: u64, claimed: u64) -> bool {
         // A GAP that the device has missed has moved its stored cursor past the claim.
         let after = if acked > claimed { 0 } else { acked };
-        let mut ids = self.last_ids(attach.identity.user, after, claimed);
-        attach.highest_id.0 != 0 && ids.any(|it| it > attach.highest_id)
+        let mut events = self.last_events(attach.identity.user, after, claimed);
+        // The inbox's head does not bound the ids of operations.
+        attach.highest_id.0 != 0
+            && events.any(|it| !it.is_operation() && it.msg_id > attach.highest_id)
     }
 
     /// Whether a device claims an event of this term, although it has had no session in it. A shard's ids rise, so they
@@ -63,18 +65,20 @@ impl<S: ShardStore> Leading<'_, S> {
                 || delivered.is_some_and(|ids| ids.contains(&id))
         };
         (1..self.leader.earliest_seen_ms).contains(&seen_ms)
-            && self.last_ids(user, acked, claimed).any(is_of_this_term)
+            && self
+                .last_events(user, acked, claimed)
+                .any(|it| is_of_this_term(it.msg_id))
     }
 
-    /// The ids of the last few events above `after` and up to `claimed`, without imported ones.
-    fn last_ids(&self, user: UserId, after: u64, claimed: u64) -> impl Iterator<Item = MsgId> {
+    /// The headers of the last few events above `after` and up to `claimed`, without imported ones.
+    fn last_events(&self, user: UserId, after: u64, claimed: u64) -> impl Iterator<Item = Header> {
         let store = self.state.replica.store();
         let last = (after.saturating_add(1)..=claimed)
             .rev()
             .take(EXAMINED_EVENTS);
         // Delivery reports a row that is unreadable.
         last.filter_map(move |it| store.header(&keys::event(user.key(), it)).ok()?)
-            .filter_map(|it| Header::stored_msg_id(&it))
-            .filter(|it| !it.is_imported())
+            .filter_map(|it| Header::decode(&it).ok())
+            .filter(|it| !it.msg_id.is_imported())
     }
 }

@@ -229,6 +229,10 @@ impl<S: ShardStore> Leading<'_, S> {
             if is_lost || placed.is_none() {
                 placed = Some(inbox_state.restart());
             }
+        } else if let Some((Resumed::From(claimed), ..)) = placed
+            && self.was_never_received(attach, cursor, claimed)
+        {
+            placed = None;
         }
         let Some((resumed, from, marks)) = placed else {
             let ahead = "your cursor is ahead of this replica: connect again";

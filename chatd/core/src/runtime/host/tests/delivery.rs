@@ -28,6 +28,7 @@ fn resumed(node: &Node, session: chat_proto::ids::SessionId) -> Option<Body> {
 fn resume(inbox_seq: u64, marks_version: u64, generation: u32) -> Option<frame::Resume> {
     let resume_token = bytes::Bytes::new();
     Some(frame::Resume {
+        highest_id: 0,
         inbox_seq,
         marks_version,
         generation,
