@@ -221,19 +221,7 @@ impl<S: ShardStore> Leading<'_, S> {
             marks_version,
             generation,
         };
-        let mut placed = inbox_state.resume(attach.resume);
-        // A live session cannot go back in its inbox, so its client connects again first.
-        if is_committed && attach.reattach.is_none() && self.state.level().has(Feature::LostCursors)
-        {
-            let is_lost = self.note_lost_cursor(attach, cursor, head, seen_ms);
-            if is_lost || placed.is_none() {
-                placed = Some(inbox_state.restart());
-            }
-        } else if let Some((Resumed::From(claimed), ..)) = placed
-            && self.was_never_received(attach, cursor, claimed)
-        {
-            placed = None;
-        }
+        let placed = self.place_resume(attach, &inbox_state, cursor, seen_ms, is_committed);
         let Some((resumed, from, marks)) = placed else {
             let ahead = "your cursor is ahead of this replica: connect again";
             let refusal = Refusal::new(Code::StaleLeader, ahead);
@@ -297,6 +285,31 @@ impl<S: ShardStore> Leading<'_, S> {
             self.stop_unless(queued);
         }
         self.advance_cursor(shared.now.mono_ms, waiting, cursor, acked, gap);
+    }
+
+    /// Like [`InboxState::resume`], but it also recognizes a cursor from another history.
+    fn place_resume(
+        &mut self,
+        attach: &Attach,
+        inbox_state: &InboxState,
+        cursor: u64,
+        seen_ms: u64,
+        is_committed: bool,
+    ) -> Option<(Resumed, u64, u64)> {
+        let mut placed = inbox_state.resume(attach.resume);
+        // A live session cannot go back in its inbox, so its client connects again first.
+        if is_committed && attach.reattach.is_none() && self.state.level().has(Feature::LostCursors)
+        {
+            let is_lost = self.note_lost_cursor(attach, cursor, inbox_state.head, seen_ms);
+            if is_lost || placed.is_none() {
+                placed = Some(inbox_state.restart());
+            }
+        } else if let Some((Resumed::From(claimed), ..)) = placed
+            && self.was_never_received(attach, cursor, claimed)
+        {
+            placed = None;
+        }
+        placed
     }
 
     /// Collects what a resume has `acked`, and the `gap` that it skips, for a device with this stored `cursor`.
