@@ -1,7 +1,9 @@
 //! The admin routes for backups. A request starts a job and returns at once, and
 //! [`Admin::backup_status`] follows the job.
 
-use chat_admin::{BackupJob, BackupListing, BackupReport, BackupRequest, BackupStatus, Backups};
+use chat_admin::{
+    BackupJob, BackupListing, BackupReport, BackupRequest, BackupStatus, Backups, RemovedDisks,
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Admin, AdminError, typed::json};
@@ -74,6 +76,17 @@ impl Admin {
     /// [`AdminError`], with HTTP 409 if the cluster is not finalized.
     pub async fn forget_earlier_backups(&self) -> Result<BackupStatus, AdminError> {
         self.call("DELETE", "/v1/earlier-backups", "").await
+    }
+
+    /// Replaces the list of the disks of removed nodes, which keep erasures from being complete.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 409 before feature level 7.
+    pub async fn set_removed_disks(
+        &self,
+        disks: &RemovedDisks,
+    ) -> Result<BackupReport, AdminError> {
+        self.call("PUT", "/v1/removed-disks", &json(disks)).await
     }
 
     /// Declares that a restored cluster replaces its source. It becomes the owner when the source's lease has expired.

@@ -141,6 +141,42 @@ pub struct BackupReport {
     pub verification: Option<BackupVerification>,
     /// The value of `backup.verify_interval_s`. It is 0 if the cluster verifies only on request.
     pub verify_interval_s: u64,
+    /// The time between two backups that the cluster takes by itself. It is 0 if it takes none.
+    pub interval_s: u64,
+    /// What the answering node has found in its `backup.url` within the last minute. It is absent without that
+    /// setting, and until the node has looked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination: Option<DestinationState>,
+    /// One sentence for each place outside the nodes that keeps erasures from `complete` until a person acts, with the remedy.
+    pub data_left_behind: Vec<String>,
+    /// The value of the last `PUT /v1/removed-disks`. It is absent before feature level 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed_disks: Option<Vec<String>>,
+    /// Whether the cluster may have stored a media file. It is absent if the node cannot tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_media_files: Option<bool>,
+}
+
+/// Whether a restore from `backup.url` would find a backup of this cluster, and could read it with the node's keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DestinationState {
+    /// The ID of the newest backup of this cluster or of those that it has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest: Option<String>,
+    /// Why the destination or the manifest of that backup cannot be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// The disks of removed nodes that still exist. No erasure is `complete` while the list has an entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RemovedDisks {
+    /// Their names, such as those of PersistentVolumeClaims. There are at most 100, of at most 253 bytes each.
+    pub disks: Vec<String>,
 }
 
 /// What a cluster may do to the backups, media files and receivers of the cluster that it was restored from.
