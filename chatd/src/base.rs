@@ -8,5 +8,6 @@ pub(crate) mod key_file;
 pub(crate) mod memory_limit;
 pub(crate) mod planted;
 pub(crate) mod private_dir;
+pub(crate) mod reload;
 pub(crate) mod tls;
 pub(crate) mod watchdog;

@@ -12,7 +12,6 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
 use arc_swap::ArcSwap;
@@ -29,8 +28,6 @@ use super::file_descriptors;
 use super::private_dir::{PrivateDir, PrivateDirError};
 pub(crate) use failure::{handshake_failure, quic_handshake_failure};
 
-/// How often the files are reloaded.
-const EVERY: Duration = Duration::from_secs(2);
 /// A longer chain exceeds QUIC's anti-amplification limit of three times the client's first packet.
 const CHAIN_BYTES: usize = 3_600;
 /// The most bytes of one file.
@@ -128,22 +125,9 @@ impl Certificate {
 
     /// Reloads the files forever.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(EVERY);
-        let mut last_error = String::new();
-        loop {
-            ticks.tick().await;
-            match self.reload() {
-                Ok(true) => tracing::info!("a new certificate is in use"),
-                Ok(false) => last_error.clear(),
-                Err(error) => {
-                    let error = error.to_string();
-                    if error != last_error {
-                        tracing::warn!(error, "the old certificate stays in use");
-                        last_error = error;
-                    }
-                }
-            }
-        }
+        // The text of the error has its cause already.
+        let reload = || self.reload().map_err(|error| anyhow::anyhow!("{error}"));
+        super::reload::follow("certificate", reload).await;
     }
 
     /// Builds the TLS configuration for WebSockets.

@@ -4,17 +4,18 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair};
-use chat_net::trust::Verifier;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
+use chat_net::trust;
 use chatd_core::base::address::Policy;
 use chatd_core::session::{AppRateLimiter, WebPushSettings};
+use rustls::ClientConfig;
 use tokio::{net::TcpListener, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::cluster_settings::Values;
 use crate::base::key_file::private_key;
 use crate::base::private_dir::PrivateDir;
-use crate::base::tls::{self, Certificate, Files};
+use crate::base::tls::{Certificate, Files};
 use crate::edge::auth::issuer::Issuer;
 use crate::edge::listeners;
 use crate::edge::shared::Shared;
@@ -43,7 +44,7 @@ const PUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// What the `api`, `webhooks` and `push` settings name, loaded.
 pub(super) struct Apps {
     certificate: Option<Arc<Certificate>>,
-    verifier: Option<Arc<Verifier>>,
+    trusted: Option<Arc<ClientConfig>>,
     vapid: Option<Vapid>,
     providers: Vec<Provider>,
     listener: Option<TcpListener>,
@@ -51,22 +52,13 @@ pub(super) struct Apps {
 
 /// The issuer of `api.signing_key_file`. With `dev` anybody may log in, so a fixed key serves.
 pub(super) fn issuer(settings: &Settings) -> Result<Option<Arc<Issuer>>> {
-    let key = match &settings.api.signing_key_file {
-        Some(path) => private_key(path)
-            .and_then(|der| {
-                Ed25519KeyPair::from_pkcs8_maybe_unchecked(der.secret_der()).map_err(|_| {
-                    anyhow!("it is not an Ed25519 key: make one with `openssl genpkey -algorithm ed25519`")
-                })
-            })
-            .with_context(|| format!("api.signing_key_file: {}", path.display()))?,
-        None if settings.dev => Ed25519KeyPair::from_seed_unchecked(&[0; 32]).expect("any 32 bytes are a seed"),
-        None => return Ok(None),
-    };
+    let path = settings.api.signing_key_file.as_deref();
+    if path.is_none() && !settings.dev {
+        return Ok(None);
+    }
     let audience = settings.auth.audience.iter().find(|it| !it.is_empty());
-    Ok(Some(Arc::new(Issuer::new(
-        key,
-        audience.cloned().unwrap_or_default(),
-    ))))
+    let issuer = Issuer::load(path, audience.cloned().unwrap_or_default())?;
+    Ok(Some(Arc::new(issuer)))
 }
 
 /// The most connections of the server API. They take a thirty-second of the 1,024 file descriptors that containerd
@@ -112,11 +104,11 @@ impl Apps {
         let files = api.certificate.clone().zip(api.key.clone());
         let certificate =
             files.map(|(certificate, key)| Certificate::load(Files { certificate, key }));
-        let verifier = settings
-            .webhooks
-            .ca_file
-            .as_deref()
-            .map(|path| -> Result<_> { Ok(Arc::new(Verifier::new(tls::certificates(path)?)?)) });
+        let trusted = settings.webhooks.ca_file.as_deref().map(|path| {
+            trust::ca_file(path)
+                .map(Arc::new)
+                .with_context(|| path.display().to_string())
+        });
         let vapid = push
             .vapid_key_file
             .as_deref()
@@ -125,14 +117,14 @@ impl Apps {
                 vapid(path, contact)
                     .with_context(|| format!("push.vapid_key_file: {}", path.display()))
             });
-        let verifier = verifier.transpose().context("webhooks.ca_file")?;
+        let trusted = trusted.transpose().context("webhooks.ca_file")?;
         Ok(Self {
-            providers: Provider::load_all(push, verifier.as_ref())?,
+            providers: Provider::load_all(push, trusted.as_ref())?,
             certificate: certificate
                 .transpose()
                 .context("api.certificate and api.key")?
                 .map(Arc::new),
-            verifier,
+            trusted,
             vapid: vapid.transpose()?,
             listener: None,
         })
@@ -170,7 +162,7 @@ impl Apps {
     pub(super) fn hooks(&self, settings: &Settings, metrics: &Arc<Metrics>) -> Arc<Hooks> {
         let client = Client::new(
             webhook_policy(settings),
-            self.verifier.clone(),
+            self.trusted.clone(),
             WEBHOOK_TIMEOUT,
         );
         Hooks::new(client, Arc::clone(metrics))
@@ -188,10 +180,10 @@ impl Apps {
         let (watchdog, metrics) = (&admin.parts.watchdog, &admin.parts.metrics);
         let caller = Caller::new(Arc::clone(&admin.parts.sessions), shared.shards.clone());
         let policy = webhook_policy(settings);
-        let push = Client::new(push_policy(settings), self.verifier.clone(), PUSH_TIMEOUT);
+        let push = Client::new(push_policy(settings), self.trusted.clone(), PUSH_TIMEOUT);
         let requests = super::memory::webhook_requests(settings);
         let webhooks = Webhooks {
-            client: Client::new(policy, self.verifier, WEBHOOK_TIMEOUT),
+            client: Client::new(policy, self.trusted, WEBHOOK_TIMEOUT),
             concurrency: settings.webhooks.concurrency,
             extra_requests: Arc::new(tokio::sync::Semaphore::new(requests)),
             policy_requests: Arc::new(tokio::sync::Semaphore::new(2 * requests.max(1))),
@@ -233,6 +225,10 @@ impl Apps {
         };
         tokio::spawn(watchdog.task("erasures", eraser.clone().run()));
 
+        // A node without the API's listener verifies its tokens too.
+        if let Some(issuer) = admin.parts.authenticator.issuer() {
+            tokio::spawn(watchdog.task("signing key", issuer.follow()));
+        }
         let Some(listener) = self.listener else {
             return Ok(());
         };

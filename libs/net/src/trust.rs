@@ -6,9 +6,10 @@
 
 use std::{
     fmt::{self, Display},
-    io,
+    fs, io,
     iter::once,
-    sync::Arc,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use hyper_rustls::ConfigBuilderExt as _;
@@ -16,6 +17,7 @@ use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error,
     RootCertStore, SignatureScheme, WantsVerifier,
     client::{
+        Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
@@ -28,6 +30,8 @@ use rustls::{
     },
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+
+const CA_FILE_BYTES: u64 = 1 << 20;
 
 /// The methods that rustls demands of every verifier, for a type with the field `algorithms`.
 macro_rules! verify_handshake_signatures {
@@ -162,6 +166,58 @@ impl ClientCertVerifier for Verifier {
     verify_handshake_signatures!();
 }
 
+/// Reads a CA file for each handshake. While the file is unusable, its last certificates stay in use.
+#[derive(Debug)]
+struct CaFile {
+    path: PathBuf,
+    last: Mutex<Arc<Verifier>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl CaFile {
+    fn read(path: &Path) -> io::Result<Arc<Verifier>> {
+        if fs::metadata(path)?.len() > CA_FILE_BYTES {
+            let large = "it is larger than 1 MiB, so it is no CA file: check the path";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, large));
+        }
+        Verifier::new(crate::pem::certificates(&fs::read(path)?)?).map(Arc::new)
+    }
+
+    fn open(path: &Path) -> io::Result<Self> {
+        let verifier = Self::read(path)?;
+        Ok(Self {
+            path: path.to_owned(),
+            algorithms: verifier.algorithms,
+            last: Mutex::new(verifier),
+        })
+    }
+
+    fn current(&self) -> Arc<Verifier> {
+        let read = Self::read(&self.path);
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Ok(verifier) = read {
+            *last = verifier;
+        }
+        Arc::clone(&last)
+    }
+}
+
+impl ServerCertVerifier for CaFile {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.current()
+            .verify_server_cert(end_entity, intermediates, name, ocsp, now)
+    }
+
+    verify_handshake_signatures!();
+}
+
 /// An application's check of a DER certificate chain for a server name. An error gives the reason.
 pub type VerifyChain = Arc<dyn Fn(&[&[u8]], &str) -> Result<(), String> + Send + Sync>;
 
@@ -256,6 +312,19 @@ pub fn only(verifier: Arc<Verifier>) -> ClientConfig {
         .with_no_client_auth()
 }
 
+/// A client's TLS configuration that trusts the certificates that a CA file has at the time of each connection.
+///
+/// # Errors
+/// If the file cannot be read, or has no valid certificate.
+pub fn ca_file(path: &Path) -> io::Result<ClientConfig> {
+    let mut config = nobody();
+    let verifier = Arc::new(CaFile::open(path)?);
+    config.dangerous().set_certificate_verifier(verifier);
+    // A resumed session skips the verification.
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
 /// A client's TLS configuration that trusts the chains that `verify` accepts.
 #[must_use]
 pub fn delegated(verify: VerifyChain) -> ClientConfig {
@@ -332,6 +401,29 @@ mod tests {
         assert_eq!(verify(&pinned, &pinned, "chat.test"), ["", ""]);
         for error in verify(&pinned, &other, "chat.test") {
             assert!(error.contains("not in the CA file"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_ca_that_leaves_its_file_is_not_trusted_again() {
+        let [old, new] = [(); 2].map(|()| {
+            rcgen::generate_simple_self_signed(["chat.test".to_owned()])
+                .unwrap()
+                .cert
+        });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, old.pem()).unwrap();
+        let verifier = CaFile::open(file.path()).unwrap();
+        let name = "chat.test".try_into().unwrap();
+        let is_trusted = |shown: &rcgen::Certificate| {
+            let verified =
+                verifier.verify_server_cert(shown.der(), &[], &name, &[], UnixTime::now());
+            verified.is_ok()
+        };
+        assert_eq!([&old, &new].map(is_trusted), [true, false]);
+        for content in [new.pem(), "broken".to_owned()] {
+            fs::write(&file, content).unwrap();
+            assert_eq!([&old, &new].map(is_trusted), [false, true]);
         }
     }
 

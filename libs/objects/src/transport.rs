@@ -3,12 +3,12 @@
 //! A deadline for the whole request would limit the size of an object, so the timeouts measure the
 //! time since the last bytes moved.
 
-use std::{error::Error, fs, path::Path, sync::Arc, time::Duration};
+use std::{error::Error, path::Path, time::Duration};
 
 use async_trait::async_trait;
 use chat_net::{
     http::{self, Client, Incoming, Method, Request, header},
-    pem, trust,
+    trust,
 };
 use futures_util::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Limited, StreamBody};
@@ -52,7 +52,11 @@ pub(crate) struct Transport {
 impl Transport {
     pub(crate) fn new(ca_file: Option<&Path>) -> Result<Self, OpenError> {
         let tls = match ca_file {
-            Some(path) => trust::only(Arc::new(verifier(path)?)),
+            Some(path) => trust::ca_file(path).map_err(|error| OpenError::File {
+                what: "S3 CA file",
+                path: path.to_owned(),
+                reason: error.to_string(),
+            })?,
             // A system without CA certificates can still reach a plain HTTP endpoint.
             None => trust::system().unwrap_or_else(|_| trust::nobody()),
         };
@@ -84,16 +88,6 @@ impl Transport {
             Err(format!("status code: {}: {text}", head.status).into())
         }
     }
-}
-
-fn verifier(path: &Path) -> Result<trust::Verifier, OpenError> {
-    fs::read(path)
-        .and_then(|bytes| trust::Verifier::new(pem::certificates(&bytes)?))
-        .map_err(|error| OpenError::File {
-            what: "S3 CA file",
-            path: path.to_owned(),
-            reason: error.to_string(),
-        })
 }
 
 impl HttpConnector for Transport {

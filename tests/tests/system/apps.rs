@@ -33,6 +33,7 @@ mod search_api;
 mod server_api;
 mod signals;
 mod signed_in;
+mod signing_key;
 mod split;
 mod support;
 mod tenants;

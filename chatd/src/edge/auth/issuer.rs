@@ -1,19 +1,55 @@
-//! Signs the tokens that the server API issues, with the Ed25519 key of `api.signing_key_file`.
+//! Signs the tokens that the server API issues, with the Ed25519 key of `api.signing_key_file`, and reloads that file.
 
-use std::fmt;
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
+use anyhow::{Context as _, Result, anyhow};
+use arc_swap::ArcSwap;
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_proto::ids::DeviceId;
 use serde_json::json;
 
+use super::keys::issuer_kid;
+use crate::base::{key_file, reload};
+
 /// The node's own token issuer. Its tokens are valid in every app, whatever `auth.issuer` and
 /// `auth.apps` say, because the server API has checked the app.
 pub(crate) struct Issuer {
-    key: Ed25519KeyPair,
+    key: ArcSwap<SigningKey>,
+    /// The file of the key. The fixed key of `--dev` has none.
+    path: Option<PathBuf>,
+    audience: String,
+}
+
+struct SigningKey {
+    pair: Ed25519KeyPair,
     /// The encoded header of every token, with the dot that follows it.
     header: String,
-    audience: String,
+}
+
+impl SigningKey {
+    fn new(pair: Ed25519KeyPair) -> Self {
+        let kid = issuer_kid(pair.public_key().as_ref());
+        let header = json!({"alg": "EdDSA", "typ": "JWT", "kid": kid});
+        let header = URL_SAFE_NO_PAD.encode(header.to_string()) + ".";
+        Self { pair, header }
+    }
+
+    fn read(path: &Path) -> Result<Self> {
+        let pair = key_file::private_key(path).and_then(|der| {
+            Ed25519KeyPair::from_pkcs8_maybe_unchecked(der.secret_der()).map_err(|_| {
+                anyhow!(
+                    "it is not an Ed25519 key: make one with `openssl genpkey -algorithm ed25519`"
+                )
+            })
+        });
+        pair.map(Self::new)
+            .with_context(|| format!("api.signing_key_file: {}", path.display()))
+    }
 }
 
 impl fmt::Debug for Issuer {
@@ -23,14 +59,27 @@ impl fmt::Debug for Issuer {
 }
 
 impl Issuer {
-    pub(crate) fn new(key: Ed25519KeyPair, audience: String) -> Self {
-        let digest = blake3::hash(key.public_key().as_ref()).to_hex();
-        let header = json!({"alg": "EdDSA", "typ": "JWT", "kid": format!("chatd-{digest:.16}")});
-        Self {
-            key,
-            header: URL_SAFE_NO_PAD.encode(header.to_string()) + ".",
+    /// Reads the key in a file. Without one it has a fixed key, with which anybody can sign.
+    pub(crate) fn load(path: Option<&Path>, audience: String) -> Result<Self> {
+        let fixed = || Ed25519KeyPair::from_seed_unchecked(&[0; 32]).expect("32 bytes are a seed");
+        let key = path.map_or_else(|| Ok(SigningKey::new(fixed())), SigningKey::read)?;
+        Ok(Self {
+            key: ArcSwap::from_pointee(key),
+            path: path.map(Into::into),
             audience,
-        }
+        })
+    }
+
+    /// Reloads the file forever. A replaced key verifies tokens only if the JWKS lists it.
+    pub(crate) async fn follow(self: Arc<Self>) {
+        let Some(path) = &self.path else {
+            return std::future::pending().await;
+        };
+        reload::follow("signing key", || {
+            let new = Arc::new(SigningKey::read(path)?);
+            Ok(self.key.swap(Arc::clone(&new)).header != new.header)
+        })
+        .await;
     }
 
     /// A token that is valid from `now_ms` until `expires_s`.
@@ -51,18 +100,20 @@ impl Issuer {
         if let Some(device) = device {
             claims["device"] = device.to_string().into();
         }
-        let signed = self.header.clone() + &URL_SAFE_NO_PAD.encode(claims.to_string());
-        let signature = URL_SAFE_NO_PAD.encode(self.key.sign(signed.as_bytes()));
+        let key = self.key.load();
+        let signed = key.header.clone() + &URL_SAFE_NO_PAD.encode(claims.to_string());
+        let signature = URL_SAFE_NO_PAD.encode(key.pair.sign(signed.as_bytes()));
         format!("{signed}.{signature}")
     }
 
     /// Whether this issuer signed the token.
     pub(super) fn has_signed(&self, token: &str) -> bool {
+        let own = self.key.load();
         let parts = token
             .rsplit_once('.')
-            .filter(|_| token.starts_with(&self.header));
+            .filter(|_| token.starts_with(&own.header));
         parts.is_some_and(|(signed, signature)| {
-            let key = UnparsedPublicKey::new(&ED25519, self.key.public_key());
+            let key = UnparsedPublicKey::new(&ED25519, own.pair.public_key());
             let signature = URL_SAFE_NO_PAD.decode(signature).unwrap_or_default();
             key.verify(signed.as_bytes(), &signature).is_ok()
         })

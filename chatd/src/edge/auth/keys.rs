@@ -31,6 +31,8 @@ pub(crate) struct Keys {
 
 pub(super) struct Key {
     pub(super) kid: Option<String>,
+    /// The `kid` of the tokens that the server API has signed with this key, if it is an Ed25519 key.
+    issuer_kid: Option<String>,
     pub(super) algorithm: Algorithm,
     pub(super) key: DecodingKey,
     /// The JWK has the member `chatd_own`, with which the operator marks the keys that it has generated.
@@ -104,7 +106,9 @@ impl Keys {
         self.usable
             .iter()
             .filter(move |key| key.algorithm == algorithm)
-            .filter(move |key| kid.is_none() || key.kid.as_deref() == kid)
+            .filter(move |key| {
+                kid.is_none() || [key.kid.as_deref(), key.issuer_kid.as_deref()].contains(&kid)
+            })
     }
 
     /// The `kid` and algorithm of the first keys, for the log.
@@ -185,12 +189,19 @@ fn key(jwk: &Value, limits: Limits) -> Result<Key, String> {
             "its kid exceeds the {limit} bytes of auth.kid_bytes"
         ));
     }
+    let point = member(jwk, "x").ok().filter(|_| algorithm == EdDSA);
     Ok(Key {
         kid,
+        issuer_kid: point.as_deref().map(issuer_kid),
         algorithm,
         key,
         is_own: jwk["chatd_own"] == true,
     })
+}
+
+/// The `kid` with which the server API names its public key.
+pub(super) fn issuer_kid(public_key: &[u8]) -> String {
+    format!("chatd-{:.16}", blake3::hash(public_key).to_hex())
 }
 
 /// The `kid` of a key or a token header. Some libraries write it as a number.

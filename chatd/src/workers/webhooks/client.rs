@@ -10,9 +10,10 @@ use std::{
 use bytes::Bytes;
 use chat_net::{
     http::{self, Request, StatusCode, header},
-    trust::{self, Verifier},
+    trust,
 };
 use chatd_core::base::address::Policy;
+use rustls::ClientConfig;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::clock;
@@ -37,8 +38,8 @@ pub(super) struct Response {
 /// A pool of connections under one address policy.
 pub(crate) struct Client {
     pub(super) policy: Policy,
-    /// A verifier that replaces the system's CA certificates.
-    verifier: Option<Arc<Verifier>>,
+    /// The TLS configuration for `webhooks.ca_file`, which replaces the system's CA certificates.
+    trusted: Option<Arc<ClientConfig>>,
     timeout: Duration,
     is_http2: bool,
     response_bytes: usize,
@@ -49,13 +50,13 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) const fn new(
         policy: Policy,
-        verifier: Option<Arc<Verifier>>,
+        trusted: Option<Arc<ClientConfig>>,
         timeout: Duration,
     ) -> Self {
         let pool = OnceLock::new();
         Self {
             policy,
-            verifier,
+            trusted,
             timeout,
             is_http2: false,
             response_bytes: RESPONSE_BYTES,
@@ -116,8 +117,8 @@ impl Client {
     }
 
     fn connect(&self) -> http::Client {
-        let tls = match self.verifier.clone() {
-            Some(verifier) => trust::only(verifier),
+        let tls = match self.trusted.clone() {
+            Some(config) => Arc::unwrap_or_clone(config),
             None => trust::system().unwrap_or_else(|error| {
                 tracing::warn!(%error, "the system has no CA certificates: set webhooks.ca_file");
                 trust::nobody()

@@ -9,7 +9,6 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use chat_net::trust::Verifier;
 use chat_proto::frame::NativePush;
 use chat_proto::frame::push_subscribe::To;
 use chatd_core::access::queued::Item;
@@ -17,6 +16,7 @@ use chatd_core::base::address::Policy;
 use chatd_core::schema::command::queues::split_provider;
 use chatd_core::schema::command::queues::token_issuer;
 use chatd_core::schema::rows::queue::PushTarget;
+use rustls::ClientConfig;
 use serde_json::Value;
 
 use super::client::Client;
@@ -95,7 +95,7 @@ impl Provider {
     /// Reads the credentials. It opens no socket.
     pub(crate) fn load_all(
         settings: &PushSettings,
-        verifier: Option<&Arc<Verifier>>,
+        trusted: Option<&Arc<ClientConfig>>,
     ) -> Result<Vec<Self>> {
         let common = PushCredentials {
             apns_key_file: settings.apns_key_file.clone(),
@@ -105,7 +105,7 @@ impl Provider {
             fcm_key_file: settings.fcm_key_file.clone(),
             ..PushCredentials::default()
         };
-        let client = || Client::new(POLICY, verifier.cloned(), TIMEOUT);
+        let client = || Client::new(POLICY, trusted.cloned(), TIMEOUT);
         let mut all = Vec::new();
         for it in settings.credentials.iter().chain([&common]) {
             let (app, set) = (&it.app, &it.name);
