@@ -181,11 +181,12 @@ impl fmt::Display for Retention {
 }
 
 impl RetentionChange {
-    /// How much the change deletes at once, such as `about 1.5 GiB of the 4.0 GiB stored`.
+    /// How much the change deletes at once, such as `about 1.5 GiB of the 4.0 GiB stored`. The newest messages are in no
+    /// segment yet, so `stored_bytes` can be 0 in a cluster that has some.
     #[must_use]
     pub fn deleted_share(&self) -> String {
         match self.deleted_bytes {
-            0 => format!("none of the {} stored", Size(self.stored_bytes)),
+            0 => "nothing".to_owned(),
             bytes => format!(
                 "about {} of the {} stored",
                 Size(bytes),
@@ -254,6 +255,11 @@ mod tests {
         for (stricter, looser) in [(both, longer), (longer, age_only), (age_only, off)] {
             assert!(stricter.is_stricter_than(looser) && !looser.is_stricter_than(stricter));
         }
+    }
+
+    #[test]
+    fn a_cluster_without_segments_is_not_described_as_empty() {
+        assert_eq!(RetentionChange::default().deleted_share(), "nothing");
     }
 
     #[test]
