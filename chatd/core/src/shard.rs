@@ -16,6 +16,7 @@ pub mod leader;
 pub(crate) mod listing;
 pub(crate) mod message_id;
 pub(crate) mod outbox;
+mod places;
 pub(crate) mod profile;
 pub(crate) mod purge;
 pub mod redaction;

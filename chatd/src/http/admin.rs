@@ -13,6 +13,7 @@ pub(crate) mod drain;
 mod error;
 pub(crate) mod expiry;
 pub(crate) mod gauges;
+mod left_behind;
 mod moves;
 mod overview;
 mod placement;

@@ -11,6 +11,7 @@ pub(super) mod bucket;
 pub(super) mod folder;
 mod headers;
 pub(crate) mod http;
+mod location;
 mod orphans;
 pub(super) mod parts;
 mod pieces;
@@ -37,6 +38,7 @@ use chatd_core::schema::command::media::{MediaChange, MediaFile, MediaState, Med
 use tokio::sync::Semaphore;
 
 use self::backend::{StoreError, base_url};
+use self::location::Location;
 use self::store::Store;
 use super::ownership::Ownership;
 use crate::base::memory_limit::memory_budget_bytes;
@@ -64,6 +66,7 @@ pub(crate) struct Media {
     metrics: Arc<Metrics>,
     /// The file store, or `None` if the node stores no files.
     store: Option<Store>,
+    location: Location,
     /// The prefix before the path of a stable address. It may be empty.
     public_url: String,
     file_bytes: u64,
@@ -127,6 +130,7 @@ impl Media {
             ownership: Arc::clone(ownership),
             metrics: Arc::clone(metrics),
             store,
+            location: Location::new(settings, is_cluster)?,
             public_url: base_url("media.public_url", own.public_url.as_deref())?,
             file_bytes: own.file_bytes,
             quota_bytes: own.quota_bytes,
@@ -174,7 +178,7 @@ impl Media {
         self.store.as_ref().ok_or_else(off)
     }
 
-    /// Refuses an upload if this cluster is a restored copy and the store belongs to its source.
+    /// Refuses an upload if the files are elsewhere, or if this cluster is a restored copy and the store belongs to its source.
     async fn check_writable(&self) -> Result<(), Refusal> {
         let is_read_only = self
             .ownership
@@ -184,7 +188,7 @@ impl Media {
             let copy = "this server is a copy of another one, and cannot store files without a media.url of its own";
             return Err(Refusal::new(Code::NotAllowed, copy));
         }
-        Ok(())
+        self.check_location().await
     }
 
     fn owner_unknown(&self, error: anyhow::Error) -> Refusal {

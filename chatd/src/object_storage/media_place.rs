@@ -1,10 +1,15 @@
 //! The place that the `media` settings name.
 
 use anyhow::{Context as _, Result};
-use chat_objects::{Location, Objects, StoreOptions};
+use chat_objects::{Location, Objects, Service, StoreOptions};
+use chatd_core::schema::command::places::MediaPlace;
+use chatd_core::schema::rows::keys;
 
 use super::folder_marker;
 use crate::settings::Settings;
+
+/// The digest of the folder in the data directory, which moves with that directory.
+pub(super) const IN_DATA_DIRECTORY: u64 = 1;
 
 /// The storage that the `media` settings name.
 #[derive(Clone)]
@@ -38,6 +43,27 @@ impl Place {
             has_url: settings.media.url.is_some(),
             options,
         }))
+    }
+
+    /// How shard 0 names the place. A bucket of the same name at another service is another place.
+    pub(super) fn record(&self, settings: &Settings) -> MediaPlace {
+        let url = self.location.to_string().trim_end_matches('/').to_owned();
+        let options = &self.options;
+        let service = match self.location.service() {
+            None => [&None, &None],
+            Some(Service::S3) => [&options.endpoint, &None],
+            Some(Service::Azure) => [&options.azure_endpoint, &options.azure_account],
+            Some(Service::Gcs) => [&options.gcs_endpoint, &None],
+        };
+        let [endpoint, account] =
+            service.map(|it| it.as_deref().unwrap_or_default().trim_end_matches('/'));
+        let digest = if self.location == Location::Folder(settings.data.join("media")) {
+            IN_DATA_DIRECTORY
+        } else {
+            let hash = blake3::hash(format!("{url}\n{endpoint}\n{account}").as_bytes());
+            keys::word(hash.as_bytes(), 0)
+        };
+        MediaPlace { digest, url }
     }
 
     /// Opens the storage as plain objects, for a backup or a restore.

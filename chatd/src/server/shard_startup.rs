@@ -94,6 +94,8 @@ pub(super) fn spawn_tasks(
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
     let (destination, membership) = (admin.backups.get(), admin.membership().cloned());
     admin.media.get_or_init(|| Arc::clone(media));
+    let location = Box::pin(Arc::clone(media).watch_location());
+    tokio::spawn(watchdog.task("media location", location));
     let role = role::follow(
         settings.clone(),
         Arc::clone(ownership),

@@ -191,6 +191,8 @@ pub enum Feature {
     UnreadCounts,
     /// Only the first step of a group's deletion can begin it, and that step has the idempotency key.
     KeyedDeletion,
+    /// Shard 0 records where the media files are, and the earlier storage and the removed disks that still hold data.
+    Places,
 }
 
 impl Feature {
@@ -252,6 +254,7 @@ impl Feature {
             | Self::FileReferences
             | Self::KeyedDeletion
             | Self::LostCursors
+            | Self::Places
             | Self::Removals
             | Self::SignalRecipients
             | Self::UnreadCounts => Level(7),

@@ -20,7 +20,7 @@ use self::ranking::{Policy, Sample};
 use crate::base::level::Feature;
 use crate::schema::command;
 use crate::schema::command::backup::{
-    BackupJob, BackupProgress, BackupUpdate, Backups, EndBackupJob,
+    BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, EndBackupJob,
 };
 use crate::schema::command::directory::Backfill;
 use crate::schema::command::file_references::{ScannedPage, SweepFiles};
@@ -130,6 +130,16 @@ impl Call {
             Self::SweepFiles(_) | Self::Peek(Query::NeedsSweep { .. } | Query::FileScan { .. }) => {
                 Feature::FileReferences
             }
+            Self::BackupUpdate(BackupUpdate {
+                step:
+                    Some(
+                        BackupStep::RemovedDisks(_)
+                        | BackupStep::MediaFound(_)
+                        | BackupStep::FirstUpload(()),
+                    ),
+            })
+            | Self::Read(Query::Media(MediaQuery::Owners { .. }))
+            | Self::Peek(Query::Media(MediaQuery::Owners { .. })) => Feature::Places,
             Self::Signal { .. }
             | Self::WatchIdle
             | Self::Media(MediaChange {

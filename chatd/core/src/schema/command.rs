@@ -20,6 +20,7 @@ pub mod moderation;
 pub mod operations;
 pub mod outbox;
 pub mod permissions;
+pub mod places;
 pub mod queues;
 pub mod ranking;
 pub mod report;

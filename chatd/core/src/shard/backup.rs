@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::changes::Changes;
 use super::effects::Notice;
-use super::{compaction, settings};
+use super::{compaction, places, settings};
 use crate::replication::store::{Key, Range, ReadRows, Row, Unreadable};
 use crate::replication::topology::split::Stage;
 use crate::rpc::service::Reply;
@@ -228,6 +228,7 @@ pub(crate) fn end(shard: &View<'_>, end: &EndBackupJob, changes: &mut Changes) -
         }
         (jobs.destination, jobs.elsewhere_ms) = (only, 0);
         changes.put(jobs_key(), &jobs);
+        places::forget(shard, changes)?;
     }
     if let Some(mut job) = jobs.running().filter(|it| it.number == end.number).cloned() {
         let shards = sum_progress(&mut job, &shard.range(&all_progress())?)?;
@@ -256,7 +257,7 @@ fn shortened(error: &str) -> String {
     error[..error.floor_char_boundary(MAX_ERROR_BYTES)].to_owned()
 }
 
-/// Records a restore, a change of the role or a verification. Each step may be repeated.
+/// Records a restore, a change of the role, a verification or a place with data. Each step may be repeated.
 pub(crate) fn update(
     shard: &View<'_>,
     update: &BackupUpdate,
@@ -321,6 +322,11 @@ pub(crate) fn update(
             };
             changes.put(verified_key(), &row);
         }
+        (Some(BackupStep::RemovedDisks(disks)), _) => {
+            places::set_disks(shard, &disks.names, changes)?;
+        }
+        (Some(BackupStep::MediaFound(found)), _) => places::set_media(shard, found, changes)?,
+        (Some(BackupStep::FirstUpload(())), _) => places::note_upload(shard, changes)?,
         _ => {}
     }
     changes.reply(Reply::Done);
@@ -360,7 +366,10 @@ fn sum_progress(
 /// The jobs that shard 0 has stored.
 pub fn state(store: &impl ReadRows) -> Result<Backups, Unreadable> {
     let id = settings::cluster(store)?.unwrap_or_default().cluster_id;
+    let (places, removed_disks) = places::state(store)?;
     Ok(Backups {
+        places,
+        removed_disks,
         cluster: keys::word(&id, 8),
         provenance: store.load(&provenance_key())?,
         verified: store.load(&verified_key())?,

@@ -17,6 +17,7 @@ mod placement;
 mod probes;
 mod promotion;
 mod ranking;
+mod removed_disks;
 mod retention;
 mod settings;
 mod split;
@@ -90,6 +91,7 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
         .routes(routes!(backups::verify_backup))
         .routes(routes!(backups::delete_backup))
         .routes(routes!(backups::forget_earlier_backups))
+        .routes(routes!(removed_disks::set_removed_disks))
         .routes(routes!(settings::settings, settings::set_settings))
         .routes(routes!(
             ranking::ranking,

@@ -10,6 +10,7 @@ use chat_proto::{
 use chatd_core::rpc::service::erasure::{Found, Query};
 use chatd_core::schema::command::backup::Provenance;
 use chatd_core::schema::command::erasure::Erasure;
+use chatd_core::schema::command::places::Places;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -148,6 +149,8 @@ async fn receipt(context: &Context, id: u64) -> Result<Json<Receipt>, Error> {
 /// The receipts of those erasures that belong to the request's app.
 async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Error> {
     let backups = crate::object_storage::backup_jobs::read(&context.api.caller).await?;
+    let media = context.api.eraser.media();
+    let lacks_storage = media.is_ok_and(|it| it.misplacement().is_some());
     let all = found.erasures.iter().zip(&found.purged_ms);
     let own = all.filter(|(erasure, _)| erasure.app == context.app);
     let receipt = |(erasure, &purged_ms): (&Erasure, &u64)| {
@@ -155,7 +158,11 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
         let (stage, waiting_for) = if erasure.hidden_ms == 0 {
             (Stage::Requested, waits("a leader for every shard"))
         } else if erasure.round == 0 {
-            (Stage::Hidden, waits("the removal of groups and media"))
+            let mut causes = waits("the removal of groups and media");
+            let storage = "the storage that holds the media files, which `media.url` does not name: \
+                           `chatctl doctor` says what to do";
+            causes.extend(lacks_storage.then(|| storage.to_owned()));
+            (Stage::Hidden, causes)
         } else if erasure.round > found.ledger.round {
             (Stage::Removed, waits("the next purge round"))
         } else if purged_ms == 0 {
@@ -189,6 +196,9 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
         }
     };
     let mut receipts: Vec<_> = own.map(receipt).collect();
+    if let Some(places) = &backups.places {
+        receipts.iter_mut().for_each(|it| check_places(places, it));
+    }
     if let Some(provenance) = &backups.provenance {
         check_kept_files(context, provenance, &mut receipts).await;
     }
@@ -212,6 +222,27 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
         futures_util::future::join_all(checks).await;
     }
     Ok(receipts)
+}
+
+/// Keeps a receipt at `purged` while a removed disk or an earlier media storage may hold its data.
+fn check_places(places: &Places, receipt: &mut Receipt) {
+    let Some(purged_ms) = receipt.purged_ms else {
+        return;
+    };
+    let has_files = places.earlier_media_may_hold(receipt.removed_ms.unwrap_or(purged_ms));
+    for (holds, place) in [
+        (
+            places.disks_may_hold(purged_ms),
+            "the disks of removed nodes",
+        ),
+        (has_files, "the media files in an earlier storage"),
+    ] {
+        if holds {
+            receipt.stage = Stage::Purged;
+            let cause = format!("the deletion of {place}: `chatctl doctor` says how");
+            receipt.waiting_for.push(cause);
+        }
+    }
 }
 
 /// Keeps receipts below `complete` while a restored cluster's storage has files of their users that no row names.

@@ -321,7 +321,11 @@ impl Bucket {
     }
 
     async fn size_of(&self, file: &MediaFile) -> Result<u64, StoreError> {
-        let found = self.objects.store().head(&relative_path(file)).await;
+        self.object_bytes(&relative_path(file)).await
+    }
+
+    pub(super) async fn object_bytes(&self, path: &Path) -> Result<u64, StoreError> {
+        let found = self.objects.store().head(path).await;
         Ok(found.map_err(|error| self.explain(&error))?.size)
     }
 

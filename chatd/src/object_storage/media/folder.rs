@@ -27,7 +27,7 @@ use bytes::Bytes;
 use chat_proto::media::{Address, PATH};
 use chatd_core::schema::command::media::MediaFile;
 use futures_util::{StreamExt as _, stream};
-use tokio::{sync::OnceCell, task::spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use super::backend::{Chunks, StoreError};
 use super::parts::{self, Part};
@@ -46,7 +46,6 @@ pub(in crate::object_storage) struct Folder {
     /// The base URL of the CDN, or empty without one.
     pub cdn_url: String,
     lifetime: Duration,
-    key: OnceCell<[u8; 32]>,
 }
 
 fn upload_dir(root: &Path, address: Address) -> PathBuf {
@@ -144,7 +143,6 @@ impl Folder {
             has_marker,
             cdn_url,
             lifetime,
-            key: OnceCell::new(),
         }
     }
 
@@ -182,9 +180,14 @@ impl Folder {
         }
     }
 
+    /// Reads the key for each URL, so that a replaced one stops working on all nodes at once.
     pub(super) async fn key(&self) -> Result<UrlKey, StoreError> {
-        let key = self.key.get_or_try_init(|| self.while_mounted(signing_key));
-        Ok(UrlKey(*key.await?))
+        self.while_mounted(signing_key).await.map(UrlKey)
+    }
+
+    pub(super) async fn object_bytes(&self, name: String) -> Result<u64, StoreError> {
+        self.blocking(move |root| Ok(fs::metadata(root.join(name))?.len()))
+            .await
     }
 
     pub(super) async fn part_url(

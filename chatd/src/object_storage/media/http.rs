@@ -207,7 +207,11 @@ impl Media {
     /// The finished file that has this address.
     async fn stored(&self, address: &str) -> Result<MediaFile, Refusal> {
         let address: Address = address.parse().map_err(|_| not_found())?;
-        self.file_in(MediaState::Stored, address).await
+        let file = self.file_in(MediaState::Stored, address).await?;
+        if !self.is_gone(&file) {
+            self.check_present(&file).await?;
+        }
+        Ok(file)
     }
 
     /// A signed URL of a file that only reports keep, or `None` for any other file.

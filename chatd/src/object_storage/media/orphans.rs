@@ -1,6 +1,6 @@
-//! Removes erased users' files that no row names. Only a restore leaves such files: those that were uploaded after
-//! the backup, those of a lost shard, and those that a copy had to leave to its source. It also counts the files that
-//! a copy has left so, before its promotion removes them.
+//! Removes erased users' files that no row names. A restore leaves such files: those that were uploaded after
+//! the backup, those of a lost shard, and those that a copy had to leave to its source. So does a move to a storage
+//! that was filled before an erasure. It also counts the files that a copy has left, before its promotion removes them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,6 +17,7 @@ use chatd_core::schema::command::media::{ENDED_MS, MediaFile};
 use super::Media;
 use crate::object_storage::backup_jobs;
 use crate::shards::caller::unexpected;
+use crate::shards::erasures;
 
 impl Media {
     /// Removes the files that predate their user's erasure, whose time is in `erased_ms`. A later file belongs to a new
@@ -31,6 +32,7 @@ impl Media {
         {
             return Ok(());
         }
+        self.check_location().await?;
         let ownership = &self.ownership;
         let caller = &self.caller;
         let users = erased_ms.keys().copied().collect();
@@ -53,6 +55,29 @@ impl Media {
         }
         if has_kept && caller.check_feature(Feature::Ownership).is_ok() {
             backup_jobs::update(caller, BackupStep::FilesKept(())).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the erased users' files from the storage to which the cluster is about to move, unless it is shared.
+    pub(super) async fn remove_erased_copies(&self) -> Result<(), Refusal> {
+        let (ownership, store) = (&self.ownership, self.store()?);
+        let access = ownership
+            .access(ownership.media.as_ref(), &self.caller)
+            .await;
+        let access = access.map_err(|it| self.owner_unknown(it))?;
+        if access.may_have_unrelated || !access.shared_with.is_empty() {
+            return Ok(());
+        }
+        let erased = erasures::list(&self.caller, 0).await?;
+        let found = store
+            .files_of(erased.iter().map(|it| it.user).collect())
+            .await;
+        for (address, _) in found.map_err(|error| self.failed(error))? {
+            if !self.is_listed(address).await? {
+                let removed = store.remove(&without_row(address)).await;
+                removed.map_err(|error| self.failed(error))?;
+            }
         }
         Ok(())
     }
@@ -118,12 +143,15 @@ impl Media {
         if self.is_listed(address).await? {
             return Ok(());
         }
-        let file = MediaFile {
-            user: address.user,
-            id: address.id,
-            secret: address.secret.to_be_bytes().to_vec().into(),
-            ..MediaFile::default()
-        };
-        self.erase_bytes(&file).await
+        self.erase_bytes(&without_row(address)).await
+    }
+}
+
+fn without_row(address: Address) -> MediaFile {
+    MediaFile {
+        user: address.user,
+        id: address.id,
+        secret: address.secret.to_be_bytes().to_vec().into(),
+        ..MediaFile::default()
     }
 }

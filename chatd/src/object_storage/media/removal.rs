@@ -55,6 +55,7 @@ impl Media {
         if self.shared_with().await? != SharedWith::Nobody {
             return Ok(false);
         }
+        self.check_location().await?;
         self.store()?
             .remove(&file)
             .await
@@ -104,7 +105,7 @@ impl Media {
     }
 
     /// A page of a user's rows, and the id after which the next one begins.
-    async fn rows_after(
+    pub(super) async fn rows_after(
         &self,
         user: UserId,
         after: u64,
@@ -145,6 +146,7 @@ impl Media {
 
     /// Removes the bytes of an erased user's file. A copy leaves its source's until it is promoted.
     pub(super) async fn erase_bytes(&self, file: &MediaFile) -> Result<(), Refusal> {
+        self.check_location().await?;
         match self.shared_with().await? {
             SharedWith::Nobody => self
                 .store()?

@@ -180,6 +180,7 @@ impl Media {
             usage.admits(size_bytes, self.quota_bytes)
         };
         admitted.inspect_err(|_| metrics.count_upload("refused"))?;
+        self.note_upload().await?;
         let mut file = MediaFile {
             user,
             id: create.id,

@@ -118,6 +118,18 @@ impl Store {
         }
     }
 
+    /// The size of the object with this path, or `None` if there is none.
+    pub(super) async fn object_bytes(&self, path: String) -> Result<Option<u64>, StoreError> {
+        let found = match self {
+            Self::Folder(folder) => folder.object_bytes(path).await,
+            Self::Bucket(bucket) => bucket.object_bytes(&path.into()).await,
+        };
+        match found {
+            Err(StoreError::Gone) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     /// The files of these users, each with the time at which it was written.
     pub(super) async fn files_of(
         &self,

@@ -9,6 +9,7 @@ mod erasures;
 mod fixture;
 mod frequent;
 mod integrity;
+mod left_behind;
 mod load;
 mod manual;
 mod media;

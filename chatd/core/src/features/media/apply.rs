@@ -76,7 +76,11 @@ pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Chang
         replace(change.user, old.as_ref(), new.as_ref(), &mut usage, changes);
     }
     let files = new.into_iter().collect();
-    changes.reply(Reply::Media(MediaRows { files, usage }));
+    changes.reply(Reply::Media(MediaRows {
+        files,
+        usage,
+        last_inbox: None,
+    }));
     Ok(())
 }
 

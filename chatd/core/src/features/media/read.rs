@@ -18,6 +18,9 @@ use crate::schema::rows::family::{FILE, MEDIA_REMOVAL};
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::progress::progress;
 
+/// The most inboxes that one query searches for files. Each takes two seeks.
+const PAGE_INBOXES: usize = 128;
+
 fn page<M: Message + Default>(
     store: &impl ReadRows,
     from: Key,
@@ -38,6 +41,25 @@ fn listed(store: &impl ReadRows, first: u64, last: u64) -> Result<Vec<MediaFile>
         files.extend(store.load(&removal.file_key())?);
     }
     Ok(files)
+}
+
+fn owners(store: &impl ReadRows, mut after: u64) -> Result<MediaRows, Unreadable> {
+    let mut found = MediaRows::default();
+    for _ in 0..PAGE_INBOXES {
+        let Some(inbox) = keys::next_inbox(store, after)? else {
+            return Ok(found);
+        };
+        let first = keys::headers(Key::first(inbox, FILE), Key::last(inbox, FILE), 1);
+        found
+            .files
+            .extend(decode_rows::<MediaFile>(&store.range(&first)?)?);
+        after = inbox;
+        if found.files.len() == PAGE_FILES {
+            break;
+        }
+    }
+    found.last_inbox = Some(after);
+    Ok(found)
 }
 
 /// Answers a query at the time `now_ms`.
@@ -77,6 +99,7 @@ pub(crate) fn query(
                 found.files.extend(decode_rows::<MediaFile>(&rest)?);
             }
         }
+        MediaQuery::Owners { after } => found = owners(store, after)?,
         MediaQuery::Due => found.files = listed(store, 0, now_ms)?,
         MediaQuery::UsedUntil(ms) => found.files = listed(store, USED, USED + ms.min(now_ms))?,
     }

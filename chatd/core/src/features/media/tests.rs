@@ -75,6 +75,29 @@ fn a_file_is_charged_once_until_its_bytes_are_removed() {
 }
 
 #[test]
+fn the_pages_of_owners_name_each_user_with_files_once() {
+    let mut world = World::new(1);
+    let users = Vec::from_iter(1..=70_u64);
+    for (user, id) in users.iter().flat_map(|it| [(*it, 1), (*it, 2)]) {
+        let change = MediaChange {
+            user,
+            id,
+            secret: vec![7; 16].into(),
+            step: Some(create(1)),
+        };
+        world.apply(ShardId(1), change, &Bytes::new());
+    }
+    let (mut found, mut next) = (Vec::new(), Some(0));
+    while let Some(after) = next {
+        let page = read(&world, MediaQuery::Owners { after }, 0);
+        found.extend(page.files.iter().map(|it| it.user));
+        next = page.last_inbox;
+    }
+    found.sort_unstable();
+    assert_eq!(found, users);
+}
+
+#[test]
 fn the_first_of_finish_and_expiry_wins() {
     let mut world = World::new(1);
     let due_ms = apply(&mut world, 1, 7, create(1)).unwrap().files[0].due_ms;

@@ -80,6 +80,7 @@ codec_enum!(MediaQuery {
     3 = Due,
     4 = UsedUntil(ms),
     5 = Displaced { user, id, high, low },
+    6 = Owners { after },
 });
 
 codec_protobuf!(

@@ -43,6 +43,11 @@ pub enum MediaQuery {
     Due,
     /// A page of the shard's files without references whose last use is not after this time, oldest first. It needs feature level 6.
     UsedUntil(u64),
+    /// One file of each user with files, for a page of the shard's inboxes. It needs feature level 7.
+    Owners {
+        /// The [`MediaRows::last_inbox`] of the previous page, or 0.
+        after: u64,
+    },
 }
 
 /// The reply to a read or a change of files.
@@ -54,6 +59,9 @@ pub struct MediaRows {
     /// The usage of the user whom the call names.
     #[prost(message, required, tag = "2")]
     pub usage: MediaUsage,
+    /// The last inbox that [`MediaQuery::Owners`] has read, if more may follow.
+    #[prost(fixed64, optional, tag = "3")]
+    pub last_inbox: Option<u64>,
 }
 
 /// The result of one step of the sweep.

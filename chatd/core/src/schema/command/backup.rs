@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use super::places::{DiskNames, MediaFound, Places};
+
 /// A flush that marks the shard's state for a backup. It stands alone in its entry.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Cut {
@@ -136,8 +138,8 @@ pub struct EndBackupJob {
     /// not cleaned the destination.
     #[prost(uint64, optional, tag = "3")]
     pub oldest_backup_ms: Option<u64>,
-    /// An operator states that no backup is left outside this [`BackupJob::destination`], which is 0 if
-    /// the cluster has none. Such a command names no job.
+    /// An operator states that no backup is left outside this [`BackupJob::destination`], which is 0 if the cluster
+    /// has none, and no data in earlier media storage or on removed disks. Such a command names no job.
     #[prost(fixed64, optional, tag = "4")]
     pub only_destination: Option<u64>,
 }
@@ -261,7 +263,7 @@ pub struct Verified {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupUpdate {
     /// The change.
-    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub step: Option<BackupStep>,
 }
 
@@ -293,6 +295,15 @@ pub enum BackupStep {
     /// Sets [`Provenance::kept_files_ms`].
     #[prost(message, tag = "8")]
     FilesKept(()),
+    /// Replaces [`Backups::removed_disks`]. This step and the next two need feature level 7.
+    #[prost(message, tag = "9")]
+    RemovedDisks(DiskNames),
+    /// Sets [`Places::media`].
+    #[prost(message, tag = "10")]
+    MediaFound(MediaFound),
+    /// Sets [`Places::has_files`].
+    #[prost(message, tag = "11")]
+    FirstUpload(()),
 }
 
 /// The jobs of a cluster.
@@ -331,6 +342,12 @@ pub struct Backups {
     /// The newest verification. Only the reply to a query has it.
     #[prost(message, optional, tag = "11")]
     pub verified: Option<Verified>,
+    /// Where the cluster has data beside its nodes and backups. Only the reply to a query has it.
+    #[prost(message, optional, tag = "12")]
+    pub places: Option<Places>,
+    /// The names of the disks of removed nodes that still exist. Only the reply to a query has them.
+    #[prost(string, repeated, tag = "13")]
+    pub removed_disks: Vec<String>,
 }
 
 impl Backups {

@@ -7,6 +7,7 @@ use super::*;
 use crate::runtime::fixtures::world::World;
 use crate::schema::command::Command;
 use crate::schema::command::compaction::RunName;
+use crate::schema::command::places::{DiskNames, MediaFound, MediaPlace, Places};
 use crate::schema::settings::Bootstrap;
 use crate::shard::restore;
 
@@ -175,4 +176,75 @@ fn a_promotion_ends_an_inherited_doubt_and_a_search_that_began_earlier_does_not_
         assert_eq!(now.may_keep_files(), may_keep_files, "{now:?}");
         assert_eq!(now.has_erased_files, must_search, "{now:?}");
     }
+}
+
+/// Applies a step a millisecond after the last, and returns the places and the removed disks.
+fn step(world: &mut World, step: BackupStep) -> (Places, Vec<String>) {
+    world.ts_ms += 1;
+    apply(world, BackupUpdate { step: Some(step) });
+    let jobs = state(&world.stores[&SHARD]).unwrap();
+    (jobs.places.unwrap(), jobs.removed_disks)
+}
+
+fn disks(names: &[String]) -> BackupStep {
+    let names = names.to_vec();
+    BackupStep::RemovedDisks(DiskNames { names })
+}
+
+fn moved(digest: u64, leaves_files: bool) -> BackupStep {
+    let url = "é".repeat(1_000);
+    BackupStep::MediaFound(MediaFound {
+        place: MediaPlace { digest, url },
+        leaves_files,
+        ..MediaFound::default()
+    })
+}
+
+#[test]
+fn removed_disks_hold_what_is_purged_while_the_list_has_an_entry() {
+    let mut world = World::new(1);
+    let most = Vec::from_iter((0..100).map(|it| format!("{it:0253}")));
+    assert_eq!(step(&mut world, disks(&most)).1, most);
+    let since_ms = world.ts_ms;
+    let (places, names) = step(&mut world, disks(&most[7..8]));
+    assert_eq!(names, most[7..8]);
+    assert!(places.disks_may_hold(since_ms) && !places.disks_may_hold(since_ms - 1));
+    for invalid in [
+        vec!["a".to_owned(); 101],
+        vec!["a".repeat(254)],
+        vec![String::new()],
+        vec!["a\n".to_owned()],
+    ] {
+        assert_eq!(step(&mut world, disks(&invalid)).1, names);
+    }
+    assert_eq!(step(&mut world, disks(&[])), (Places::default(), vec![]));
+}
+
+#[test]
+fn an_earlier_media_storage_counts_until_an_operator_forgets_it() {
+    let mut world = World::new(1);
+    let mut earlier = |digest, leaves_files| {
+        let (places, _) = step(&mut world, moved(digest, leaves_files));
+        assert!(places.encoded_len() <= 4_096);
+        assert_eq!(places.earlier_media.is_empty(), places.media_left_ms == 0);
+        Vec::from_iter(places.earlier_media.iter().map(|it| it.digest))
+    };
+    assert_eq!(earlier(1, true), [0; 0]);
+    assert_eq!(earlier(2, false), [0; 0]);
+    assert_eq!(earlier(3, true), [2]);
+    assert_eq!(earlier(3, true), [2]);
+    assert_eq!(earlier(0, true), [2]);
+    assert_eq!(earlier(2, true), [3]);
+    (4..9).for_each(|it| drop(earlier(it, true)));
+    assert_eq!(earlier(9, true), [4, 5, 6, 7, 8]);
+
+    step(&mut world, disks(&["disk".to_owned()]));
+    let forget = EndBackupJob {
+        only_destination: Some(0),
+        ..EndBackupJob::default()
+    };
+    apply(&mut world, forget);
+    let (places, names) = step(&mut world, BackupStep::FirstUpload(()));
+    assert!(!places.earlier_media_may_hold(u64::MAX) && !places.disks_may_hold(u64::MAX));
+    assert!(places.has_files && names.is_empty() && places.media.unwrap().digest == 9);
 }

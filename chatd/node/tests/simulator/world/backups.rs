@@ -424,3 +424,29 @@ fn a_backup_restores_every_message_and_a_confirmation_that_crosses_its_cut_is_fo
     let rule = failure.downcast_ref::<String>().unwrap();
     assert!(rule.contains("a confirmation crosses the cut"), "{rule}");
 }
+
+#[test]
+fn replicas_agree_on_the_removed_disks_and_the_moves_of_media() {
+    use chatd_core::schema::command::backup::{BackupStep, BackupUpdate};
+    use chatd_core::schema::command::places::{DiskNames, MediaFound};
+
+    let mut world = World::new(Scenario::by_hand(1, 3, &[]), None);
+    for round in 1..=20_u8 {
+        (0..100).for_each(|_| world.turn(true, true));
+        let names = Vec::from_iter((0..=round % 3).map(|it| format!("disk-{it}")));
+        let mut found = MediaFound::default();
+        (found.place.digest, found.leaves_files) = (round.into(), true);
+        for step in [
+            BackupStep::RemovedDisks(DiskNames { names }),
+            BackupStep::MediaFound(found),
+        ] {
+            world.propose_backup(BackupUpdate { step: Some(step) });
+        }
+    }
+    world.come_to_rest();
+    world.agree_on_every_row();
+    let node = world.whole_copies(SYSTEM).next().unwrap();
+    let store = node.worker(SYSTEM).unwrap().host().store(SYSTEM).unwrap();
+    let jobs = backup::state(store).unwrap();
+    assert!(!jobs.removed_disks.is_empty() && jobs.places.unwrap().media_left_ms != 0);
+}

@@ -18,6 +18,7 @@ use chatd_core::schema::command::backup::{self, EndBackupJob, JobKind, Role};
 
 use crate::base::clock;
 use crate::http::admin::error::ApiError;
+use crate::http::admin::left_behind;
 use crate::http::admin::state::Admin;
 use crate::object_storage::backup::plan;
 use crate::object_storage::backup::selection::NoSuchBackup;
@@ -154,6 +155,7 @@ pub(super) async fn backup_status(
         .get()
         .filter(|_| standing.is_finalized)
         .map_or(0, |it| it.verify_interval_s);
+    left_behind::fill(&admin, &jobs, &mut report);
     report.verification = jobs.verified.filter(|it| it.ended_ms != 0).map(|it| {
         let mut shown = BackupVerification::default();
         (shown.backup, shown.ended_ms, shown.error) = (it.backup, it.ended_ms, it.error);

@@ -154,8 +154,10 @@ pub(super) async fn audit(
             entry.params = serde_json::from_slice(&body).unwrap_or_default();
         }
         entry.params.retain(|name, it| {
-            matches!(&name[..], "app" | "scopes" | "mode" | "age" | "size")
-                || it.is_number()
+            matches!(
+                &name[..],
+                "app" | "scopes" | "mode" | "age" | "size" | "disks"
+            ) || it.is_number()
                 || it.is_boolean()
         });
         for (name, value) in params.iter().flatten() {

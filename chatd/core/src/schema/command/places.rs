@@ -1,0 +1,77 @@
+//! What shard 0 records of the places that hold data beside the nodes and the backups.
+
+/// A folder or a prefix in a bucket for media files.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MediaPlace {
+    /// A digest of the URL and the service's address. It is 0 if the cluster has had no storage.
+    #[prost(fixed64, tag = "1")]
+    pub digest: u64,
+    /// The URL, for messages.
+    #[prost(string, tag = "2")]
+    pub url: String,
+}
+
+/// A node has found that its storage is the one for the cluster's files.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MediaFound {
+    /// The storage.
+    #[prost(message, required, tag = "1")]
+    pub place: MediaPlace,
+    /// The generation of the cluster's newest restore, or 0.
+    #[prost(uint32, tag = "2")]
+    pub generation: u32,
+    /// Whether a shard has the row of a file.
+    #[prost(bool, tag = "3")]
+    pub has_files: bool,
+    /// Whether the storage that was recorded before may still hold files.
+    #[prost(bool, tag = "4")]
+    pub leaves_files: bool,
+}
+
+/// The names of the disks of removed nodes.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DiskNames {
+    /// The names.
+    #[prost(string, repeated, tag = "1")]
+    pub names: Vec<String>,
+}
+
+/// The row of the places.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Places {
+    /// The storage of the media files. It is absent until a node has recorded it.
+    #[prost(message, optional, tag = "1")]
+    pub media: Option<MediaPlace>,
+    /// The [`MediaFound::generation`] of that record.
+    #[prost(uint32, tag = "2")]
+    pub generation: u32,
+    /// Whether the cluster has ever had a file. It is set before the first upload begins.
+    #[prost(bool, tag = "3")]
+    pub has_files: bool,
+    /// The last few places in which the cluster has left files.
+    #[prost(message, repeated, tag = "4")]
+    pub earlier_media: Vec<MediaPlace>,
+    /// When the cluster left the first of those, in ms since 1970, or 0.
+    #[prost(uint64, tag = "5")]
+    pub media_left_ms: u64,
+    /// The number of removed disks. Each has a row with its name.
+    #[prost(uint32, tag = "6")]
+    pub disk_count: u32,
+    /// Since when there have been removed disks without interruption, in ms since 1970, or 0.
+    #[prost(uint64, tag = "7")]
+    pub disks_left_ms: u64,
+}
+
+impl Places {
+    /// Whether an earlier storage may hold the files that an erasure has deleted at this time.
+    #[must_use]
+    pub fn earlier_media_may_hold(&self, removed_ms: u64) -> bool {
+        (1..=removed_ms).contains(&self.media_left_ms)
+    }
+
+    /// Whether a removed disk may hold the data that the nodes have purged at this time.
+    #[must_use]
+    pub fn disks_may_hold(&self, purged_ms: u64) -> bool {
+        (1..=purged_ms).contains(&self.disks_left_ms)
+    }
+}
