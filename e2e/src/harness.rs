@@ -16,6 +16,7 @@ use crate::{
 /// Marks the namespaces that this program has created and may delete.
 const OWNED: &str = "e2e.chat.dev/owned";
 const CRD: &str = "customresourcedefinition/chatclusters.chat.dev";
+const BACKUP_CRD: &str = "customresourcedefinition/chatbackups.chat.dev";
 
 pub(crate) struct Harness {
     pub(crate) kube: Kube,
@@ -73,7 +74,10 @@ impl Harness {
         delete(&format!("namespaces --selector={OWNED}"))?;
         let release = &self.operator.kube;
         release.helm("uninstall chat-operator --ignore-not-found")?;
-        delete(&format!("{CRD} namespace/{}", operator::NAMESPACE))
+        delete(&format!(
+            "{CRD} {BACKUP_CRD} namespace/{}",
+            operator::NAMESPACE
+        ))
     }
 
     pub(crate) fn ensure_operator(&mut self) -> Result<()> {

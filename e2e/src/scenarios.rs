@@ -5,6 +5,7 @@ mod backup;
 mod bad_input;
 mod faults;
 mod figures;
+mod left_behind;
 mod lifecycle;
 mod membership;
 mod namespaces;
@@ -73,6 +74,10 @@ pub(crate) const ALL: &[Scenario] = &[
     scenario("replay", replay::run, "Real conversations are replayed while pods are rolled and killed."),
     scenario("backup-restore", backup::run, "Encrypted backups to S3 during and after the replay are restored after the namespace is deleted."),
     scenario("rollback", releases::rollback, "Helm sees releases fail, and rolls back past a split and larger volumes."),
+    scenario("refused-release", releases::refused, "A release that fails its check changes neither retention nor the exposure."),
+    scenario("scale-in-erasure", left_behind::scale_in, "An erasure waits for the claim of a removed node, which is deleted by default."),
+    scenario("leaked-key", left_behind::leaked_key, "After the documented remedy, the leaked signing key works on no path."),
+    scenario("moved-destination", releases::moved_destination, "A new destination is green only with a backup, which can be restored by its time."),
     scenario("rehearsal", releases::rehearsal, "A restored copy adds no backup to those of its source until it is promoted."),
     scenario("lost-namespace", releases::lost_namespace, "One set of values serves the first install, kept volumes and a lost namespace."),
     scenario("operator-memory", figures::operator_memory, "Measures the operator's memory with 200 ChatClusters."),

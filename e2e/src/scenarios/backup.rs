@@ -53,7 +53,7 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     spec["media"] = example(MEDIA_PAGE, "media", &bucket)?;
     let chat = create(harness, &spec)?;
     chat.wait_healthy()?;
-    run_commands(&chat.kube, "chatctl backup list")?;
+    run_commands(&chat.kube, "condition=BackupHealthy")?;
     let clients = harness.clients(&chat)?;
     let mut cut = None;
     replay::play(harness, &clients, &dataset, REPLAY_SECONDS, |_| {
@@ -94,7 +94,7 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
 }
 
 /// The first code block of a page that contains `words`, without its opening line.
-fn block(page: &str, words: &str) -> Result<String> {
+pub(super) fn block(page: &str, words: &str) -> Result<String> {
     let text = fs::read_to_string(workspace().join(page))?;
     let mut blocks = text.split("```").skip(1).step_by(2);
     let block = blocks.find(|it| it.contains(words));
@@ -133,8 +133,9 @@ pub(super) fn create(harness: &mut Harness, spec: &Value) -> Result<Chat> {
 
 /// Requests a backup, and returns its ID.
 pub(super) fn back_up(chat: &Chat) -> Result<String> {
-    run_commands(&chat.kube, "requestedAt")?;
-    Ok(text(&chat.get()?["status"]["backup"]["lastSuccess"]["id"]).to_owned())
+    (chat.kube).kubectl("delete chatbackup before-upgrade --ignore-not-found")?;
+    run_commands(&chat.kube, "kind: ChatBackup")?;
+    Ok(text(&chat.kube.get("chatbackup/before-upgrade")?["status"]["id"]).to_owned())
 }
 
 pub(super) fn delete_namespace(chat: &Chat) -> Result<()> {

@@ -1,5 +1,7 @@
 //! A cluster that is managed only through the values of its Helm release.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
@@ -11,7 +13,7 @@ use crate::{
     bucket::Bucket,
     chat::Chat,
     harness::{Harness, three_pods},
-    kube::eventually,
+    kube::{Pod, consistently, eventually, text},
 };
 
 pub(super) fn rollback(harness: &mut Harness) -> Result<()> {
@@ -79,6 +81,95 @@ pub(super) fn rollback(harness: &mut Harness) -> Result<()> {
     chat.wait_for("FieldsIgnored", true, "keep 2Gi")?;
     clients.finish()?;
     chat.expect_untouched(&pods)
+}
+
+pub(super) fn refused(harness: &mut Harness) -> Result<()> {
+    harness.ensure_operator()?;
+    let chat = Chat::new(&harness.namespace()?, "chat");
+    let mut values = three_pods();
+    values["retention"] = json!({"age": "30d"});
+    values["listeners"] = json!({"ingress": {"host": "chat.example.com"}});
+    chat.release(&values, "--wait")?;
+    let pods = chat.wait_healthy()?;
+    let is_public =
+        || Ok::<_, anyhow::Error>(chat.kube.get("service/chat")?["spec"]["type"] == "NodePort");
+    let retention = chat.chatctl("cluster retention")?;
+
+    values["retention"] = json!({"age": "60d"});
+    values["listeners"] = json!({"service": {"type": "NodePort"}});
+    let refused = chat.release(&values, "--wait --set settings.edge.max_conections=5");
+    ensure!(refused.is_err(), "the release counts as deployed");
+    consistently(Duration::from_secs(10), || {
+        ensure!(
+            !is_public()? && chat.kube.list("ingresses")?.len() == 1,
+            "the exposure has changed"
+        );
+        Ok(())
+    })?;
+    let limits = |printed: &str| printed.lines().next().map(str::to_owned);
+    ensure!(
+        limits(&chat.chatctl("cluster retention")?) == limits(&retention),
+        "retention has changed"
+    );
+
+    chat.release(&values, "")?;
+    eventually("the Service to be public", || {
+        ensure!(is_public()?, "it is internal");
+        Ok(())
+    })?;
+    let is_old = |pod: &Pod| pods.iter().any(|old| old.uid == pod.uid);
+    ensure!(
+        !chat.pods()?.iter().any(is_old),
+        "a pod without TLS is public"
+    );
+    chat.wait_healthy()?;
+    ensure!(
+        chat.kube.list("ingresses")?.is_empty(),
+        "the Ingress is left"
+    );
+    Ok(())
+}
+
+pub(super) fn moved_destination(harness: &mut Harness) -> Result<()> {
+    let (mut bucket, mut values) = documented_values(harness)?;
+    values["backup"]["schedule"] = Value::Null;
+    let chat = create(harness, &values)?;
+    chat.wait_for("RestoreReady", true, "")?;
+    chat.wait_healthy()?;
+    chat.as_user("alice", "send bob before-the-move")?;
+
+    values["backup"]["destination"]["url"] = "s3://chat/new".into();
+    values["bootstrap"]["source"]["url"] = "s3://chat/new".into();
+    chat.release(&values, "--wait")?;
+    chat.wait_for("RestoreReady", true, "")?;
+    chat.wait_for("BackupHealthy", true, "")?;
+    let newest = chat.get()?["status"]["backup"]["lastSuccess"]["id"].take();
+    ensure!(
+        chat.chatctl("backup list")?.contains(text(&newest)),
+        "the destination lacks {newest}"
+    );
+    chat.wait_for("DataLeftBehind", true, "forget-earlier")?;
+
+    let chosen = send_and_back_up(&chat, "before-the-time")?;
+    let started = chat.kube.get("chatbackup/before-upgrade")?["status"]["startedAt"].take();
+    // The status has whole seconds.
+    let time = text(&started).replace('Z', ".999Z");
+    send_and_back_up(&chat, "after-the-time")?;
+    println!("{}", chat.kube.kubectl("get chatclusters,chatbackups")?);
+    bucket.server.stop();
+    chat.wait_for("RestoreReady", false, "cannot read")?;
+    bucket.server.restart()?;
+    delete_namespace(&chat)?;
+
+    values["bootstrap"]["backup"] = time.into();
+    let chat = create(harness, &values)?;
+    chat.wait_for("Copy", true, &chosen)?;
+    let history = wait_for_message(&chat, "before-the-time")?;
+    ensure!(
+        history.contains("before-the-move") && !history.contains("after-the-time"),
+        "{history}"
+    );
+    Ok(())
 }
 
 pub(super) fn rehearsal(harness: &mut Harness) -> Result<()> {
@@ -168,7 +259,7 @@ fn documented_values(harness: &mut Harness) -> Result<(Bucket, Value)> {
     ] {
         values[field] = example(page, field, &bucket)?;
     }
-    // A daily backup could fall between two lists that a scenario compares.
+    // An automatic backup could fall between two lists that a scenario compares.
     values["backup"]["schedule"] = "0 2 29 2 *".into();
     Ok((bucket, values))
 }
