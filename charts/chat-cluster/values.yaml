@@ -25,7 +25,7 @@ storage: {}
 #  storageClassName: fast
 #  reclaim:
 #    onDelete: Retain
-#    onScaleIn: Retain
+#    onScaleIn: Delete
 
 scaleIn: {}
 #  minFreePercent: 20
@@ -115,18 +115,16 @@ media: {}
 #  maxFileSize: 100Mi
 #  userQuota: 5Gi
 
-# Online backups. See docs/kubernetes/backup.md.
+# A backup every five minutes. See docs/kubernetes/backup.md.
 backup: {}
 #  destination:
 #    url: s3://example-chat/backups
 #    region: eu-west-1
 #    credentialsSecretRef:
 #      name: s3-keys
-#  schedule: "0 2 * * *"
 #  verifyInterval: 1d
 #  retention:
-#    count: 14
-#    daily: 30
+#    age: 30d
 #  encryptionKeysSecretRef:
 #    name: backup-keys
 #    key: keys

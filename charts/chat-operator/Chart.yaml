@@ -21,6 +21,11 @@ annotations:
       name: chatclusters.chat.dev
       displayName: Chat cluster
       description: A replicated chatd cluster with its Services, certificates and volumes.
+    - kind: ChatBackup
+      version: v1alpha1
+      name: chatbackups.chat.dev
+      displayName: Chat backup
+      description: One backup of a chat cluster.
   artifacthub.io/crdsExamples: |
     - apiVersion: chat.dev/v1alpha1
       kind: ChatCluster

@@ -1,4 +1,4 @@
-# Five nodes in separate zones behind a load balancer, with cert-manager and an identity provider.
+# Five nodes in separate zones behind a load balancer, with cert-manager, an identity provider, files and encrypted backups.
 apiVersion: chat.dev/v1alpha1
 kind: ChatCluster
 metadata:
@@ -48,3 +48,12 @@ spec:
     spec:
       tolerations:
         - {key: dedicated, operator: Equal, value: chat, effect: NoSchedule}
+  media:
+    bucket: {url: s3://example-chat/media, credentialsSecretRef: {name: s3-keys}}
+    publicUrl: https://chat.example.com
+  backup:
+    destination: {url: s3://example-chat/backups, credentialsSecretRef: {name: s3-keys}}
+    encryptionKeysSecretRef: {name: backup-keys, key: keys}
+  bootstrap:
+    source: {url: s3://example-chat/backups}
+    optional: true

@@ -29,8 +29,7 @@ pub(crate) async fn observe(
     observed: &mut Observed,
 ) -> kube::Result<()> {
     let dry_run = DryRun { client, cluster };
-    let is_new_spec =
-        observed.template_annotation(cluster, REVISION) != Some(&pods::revision(cluster));
+    let is_new_spec = !observed.has_current_template(cluster);
     // A LimitRange may have been added since the pods were created.
     let is_restart_due = observed.members.iter().all(|it| {
         observed.is_outdated(cluster, it)

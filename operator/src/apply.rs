@@ -136,6 +136,14 @@ impl Applier<'_> {
                     .await;
                 answer.map_err(|cause| self.node_failure(contact, cause))
             }
+            Action::SetRemovedDisks(disks) => {
+                let contact = self.observed.contact;
+                let answer = self
+                    .nodes
+                    .set_removed_disks(&self.target(contact)?, disks)
+                    .await;
+                answer.map_err(|cause| self.node_failure(contact, cause))
+            }
             Action::Promote => {
                 let contact = self.observed.contact;
                 let answer = self.nodes.promote(&self.target(contact)?).await;

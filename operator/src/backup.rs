@@ -1,7 +1,11 @@
 //! Decides when a backup is due, and reports the state of the backups. It does no I/O.
 //!
-//! The cluster records its own backup jobs, and the operator compares that record with the schedule.
+//! Without `spec.backup.schedule`, the nodes take backups by themselves. They record their jobs, and the operator compares that record with the schedule.
 //! Each request has a label that makes it idempotent, so a repeated one starts no second backup.
+
+mod destination;
+mod health;
+pub(crate) mod resources;
 
 use std::time::Duration;
 
@@ -16,6 +20,7 @@ use k8s_openapi::{
     jiff::{SignedDuration, Timestamp},
 };
 
+pub(crate) use self::{destination::verdict as destination_verdict, health::verdict as health};
 use crate::{
     build::buckets::destination_hash,
     cluster::Cluster,
@@ -101,8 +106,17 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupReques
         .map(|text| request_label(text))
         .filter(|label| jobs.last_attempt.iter().all(|it| it.label != *label));
     let schedule = Schedule::of(spec).filter(|_| !may_lack_its_data(observed));
-    let scheduled = || scheduled_label(&schedule?, jobs, observed.now);
-    Some(request(spec, requested.or_else(scheduled)?))
+    let scheduled = || {
+        let schedule = schedule?;
+        let label = if destination::lacks_newest(observed) {
+            missing_label(jobs, observed.now)
+        } else {
+            None
+        };
+        label.or_else(|| scheduled_label(&schedule, jobs, observed.now))
+    };
+    let label = requested.or_else(|| resources::next_label(cluster, observed));
+    Some(request(spec, label.or_else(scheduled)?))
 }
 
 fn request(spec: &Backup, label: String) -> BackupRequest {
@@ -194,6 +208,13 @@ pub(crate) fn destination_in_use(observed: &Observed) -> Option<Finding> {
     may_lack_its_data(observed).then(|| Finding::new("DestinationInUse", message))
 }
 
+/// The backup for a destination that lacks the newest one, as after a change of `spec.backup.destination`.
+fn missing_label(jobs: &chat_admin::BackupStatus, now: Timestamp) -> Option<String> {
+    let last = jobs.last_attempt.as_ref()?;
+    (last.state != BackupJobState::Failed || is_retry_due(last, now))
+        .then(|| format!("missing in the destination after job {}", last.number))
+}
+
 /// Only the newest time of the schedule counts, so one backup makes up for all that were missed.
 fn scheduled_label(
     schedule: &Schedule,
@@ -213,32 +234,34 @@ fn scheduled_label(
     is_retry_due(failed, now).then(|| format!("retry of job {}", failed.number))
 }
 
-/// Why the nodes cannot take a backup yet.
-fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+/// Why what the nodes report does not concern the destination of the spec.
+fn awaited_restart(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let destination = destination_hash(cluster);
     let mut members = observed.members.iter().filter(|it| it.pod.is_some());
-    if let Some(member) =
-        members.find(|it| it.annotation(BACKUP_DESTINATION) != destination.as_deref())
-    {
-        let message = format!(
-            "Backups wait until pod {} has restarted with the current spec.backup.",
-            member.name
-        );
-        return Some(Finding::new("WaitingForRestart", message));
-    }
-    (observed.overview.is_some() && observed.changeable_placement().is_none()).then(|| {
+    let member = members.find(|it| it.annotation(BACKUP_DESTINATION) != destination.as_deref())?;
+    let message = format!(
+        "Backups wait until pod {} has restarted with the current spec.backup.",
+        member.name
+    );
+    Some(Finding::new("WaitingForRestart", message))
+}
+
+/// Why the nodes cannot take a backup yet.
+fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    awaited_restart(cluster, observed).or_else(|| {
         let message = "Backups wait until every node runs a version with backups and the upgrade \
                        is finalized. See spec.version and spec.update.finalize.";
-        Finding::new("NeedsFinalize", message)
+        (observed.overview.is_some() && observed.changeable_placement().is_none())
+            .then(|| Finding::new("NeedsFinalize", message))
     })
 }
 
-/// Why `spec.backup.schedule` is not followed. This problem blocks nothing else.
+/// Why `spec.backup.schedule` is refused.
 pub(crate) fn problem(cluster: &Cluster) -> Option<Finding> {
     let text = cluster.spec.backup.as_ref()?.schedule.as_ref()?;
     let cause = Schedule::parse(text).err()?;
     let message = format!(
-        "No backup is scheduled, because spec.backup.schedule is invalid: {}. Write five fields in UTC, such as \"0 2 * * *\".",
+        "spec.backup.schedule is invalid: {}. Write five fields in UTC, such as \"0 2 * * *\", or remove it for a backup every five minutes.",
         cause.trim_end_matches('.')
     );
     Some(Finding::new("InvalidSchedule", message))
@@ -256,6 +279,11 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<BackupSta
     if is_request_stale(cluster, observed) {
         // An empty text also records the warning, so that the next value counts.
         status.requested_at = Some(spec.requested_at.clone().unwrap_or_default());
+    } else if report.read_only.is_some() && awaited_restart(cluster, observed).is_none() {
+        status.requested_at.clone_from(&spec.requested_at);
+    }
+    if matches!(observed.listing, Some(Ok(_))) {
+        status.listed_after_job = resources::ended_job(report);
     }
     status.last_verification = report.verification.as_ref().map(|it| VerifiedBackup {
         id: it.backup.clone(),
@@ -263,7 +291,8 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<BackupSta
         error: it.error.as_deref().map(shorten),
     });
     let jobs = &report.status;
-    status.last_success = jobs.last_success.as_ref().map(|job| CompletedBackup {
+    let stored = (jobs.last_success.as_ref()).filter(|_| !destination::lacks_newest(observed));
+    status.last_success = stored.map(|job| CompletedBackup {
         id: job.backup.clone(),
         started_at: Time(time_of(job.started_ms)),
         size_bytes: job.total_bytes.try_into().unwrap_or(i64::MAX),
@@ -284,62 +313,6 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<BackupSta
         status.requested_at.clone_from(&spec.requested_at);
     }
     Some(status)
-}
-
-/// The condition `BackupHealthy`, which exists only while `spec.backup` is set.
-pub(crate) fn health(cluster: &Cluster, observed: &Observed) -> Option<Verdict> {
-    let (spec, status) = (cluster.spec.backup.as_ref()?, status(cluster, observed)?);
-    if let Some(problem) = problem(cluster) {
-        return Some((Some(false), problem));
-    }
-    if let Some(cause) = observed
-        .backups
-        .as_ref()
-        .and_then(|it| it.read_only.as_ref())
-    {
-        let message = format!(
-            "The cluster takes no backups in spec.backup.destination: {}.",
-            cause.trim_end_matches('.')
-        );
-        return Some((Some(false), Finding::new("DestinationReadOnly", message)));
-    }
-    let failure = (status.last_failure)
-        .map(|it| format!("The backup of {} failed: {}", it.started_at.0, it.message));
-    if let Some(mut finding) = destination_in_use(observed) {
-        finding.message.extend(failure.map(|it| format!(" {it}")));
-        return Some((Some(false), finding));
-    }
-    if let Some(message) = failure {
-        return Some((Some(false), Finding::new("BackupFailed", message)));
-    }
-    if let Some(VerifiedBackup {
-        id,
-        error: Some(error),
-        ..
-    }) = status.last_verification
-    {
-        let message = format!("The backup {id} failed its verification: {error}");
-        return Some((Some(false), Finding::new("VerificationFailed", message)));
-    }
-    let blocker = blocker(cluster, observed);
-    let Some(success) = status.last_success else {
-        let waiting = || Finding::new("NoBackupYet", "No backup has completed yet.");
-        return Some((None, blocker.unwrap_or_else(waiting)));
-    };
-    let (id, started) = (success.id, success.started_at.0);
-    let newest = format!("The newest backup is {id}, from {started}.");
-    let allowed = seconds(&spec.overdue_after).and_then(|it| i64::try_from(it).ok());
-    let missed = Schedule::of(spec)
-        .and_then(|it| it.after(started))
-        .filter(|time| observed.now.duration_since(*time).as_secs() > allowed.unwrap_or(0));
-    Some(match missed {
-        Some(time) => {
-            let cause = blocker.map(|it| it.message).unwrap_or_default();
-            let message = format!("The backup of {time} is overdue. {newest} {cause}");
-            (Some(false), Finding::new("BackupOverdue", message))
-        }
-        None => (Some(true), Finding::new("BackupSucceeded", newest)),
-    })
 }
 
 /// The condition `ForeignBackups`, or `None` if no node has answered.

@@ -38,6 +38,8 @@ pub(crate) struct Cluster {
     /// The number of shards of the data as last recorded, or the number for a new cluster.
     pub(crate) shards: i32,
     pub(crate) operator_namespace: String,
+    /// Whether an operator without five-minute backups has built the pod template, which still fits the spec.
+    pub(crate) has_earlier_template: bool,
 }
 
 /// Splits `repository:tag`. A registry port and a digest also contain colons.
@@ -71,6 +73,13 @@ impl Cluster {
     /// Whether the tag names the release whose restore can replace its source without `restore.mode`.
     pub(crate) fn takes_over_unasked(&self) -> bool {
         self.patch_version() == Some(6)
+    }
+
+    /// Whether the nodes take backups by themselves, which those before 0.1.7 cannot.
+    pub(crate) fn backs_itself_up(&self) -> bool {
+        self.spec.backup.iter().any(|it| it.schedule.is_none())
+            && self.patch_version().is_none_or(|it| it >= 7)
+            && !self.has_earlier_template
     }
 
     pub(crate) fn image(&self) -> String {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The command that sets the annotation, or `None` if a person has run it.
-fn missing(cluster: &Cluster, key: &str) -> Option<String> {
+pub(crate) fn missing(cluster: &Cluster, key: &str) -> Option<String> {
     let value = hash(&json!([cluster.uid, cluster.generation]));
     (cluster.annotations.get(key) != Some(&value)).then(|| {
         format!(
@@ -41,8 +41,7 @@ pub(crate) fn keep_backups(cluster: &mut Cluster, observed: &Observed) -> Option
     let command = missing(cluster, "chat.dev/confirm-backup-retention")?;
     let wanted = &mut cluster.spec.backup.as_mut()?.retention;
     let recorded = observed
-        .claims
-        .iter()
+        .member_claims()
         .filter_map(|it| serde_json::from_str(annotation(&it.metadata, BACKUP_RETENTION)?).ok())
         .find(|it| deletes_more(wanted, it))?;
     *wanted = recorded;

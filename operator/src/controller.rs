@@ -28,7 +28,7 @@ use kube::{
 };
 
 use crate::{
-    crd::ChatCluster,
+    crd::{ChatBackup, ChatCluster},
     object::{INSTANCE_LABEL, MANAGED_BY_LABEL, OPERATOR, POD_UID_LABEL},
     reconcile::{Error, Reconciler},
 };
@@ -70,6 +70,18 @@ pub async fn run(client: &Client, namespace: Option<&str>, reconciler: Arc<Recon
             .debounce(DEBOUNCE),
     );
     let store = controller.store();
+    // The metadata of a ChatBackup does not name its cluster, and a namespace has few clusters.
+    let (clusters, others) = (store.clone(), format!("{MANAGED_BY_LABEL}!={OPERATOR}"));
+    let requests = watcher::Config::default().labels(&others);
+    let controller = controller.watches(
+        api::<ChatBackup>(client, namespace),
+        requests,
+        move |request| {
+            let all = clusters.state().into_iter();
+            let near = all.filter(|it| it.namespace() == request.namespace());
+            near.map(|it| ObjectRef::from_obj(&*it)).collect::<Vec<_>>()
+        },
+    );
     let retry = |_, _: &Error, _| Action::requeue(RETRY_AFTER);
     let results = controller.run(reconcile, retry, Arc::clone(&reconciler));
     let work = results.for_each(|result| async {

@@ -6,6 +6,8 @@
 mod certificates;
 mod signing_key;
 
+use std::net::IpAddr;
+
 use base64::{
     Engine as _,
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
@@ -54,7 +56,18 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
     node_names.extend(wildcards);
     node_names.push("localhost".into());
     issue(cluster.node_tls_secret(), &node_ca, node_names)?;
-    if cluster.spec.tls.mode == TlsMode::SelfSigned {
+    let served = live(&cluster.issued_tls_secret());
+    let served =
+        certificates::in_use(&served).filter(|_| !crate::plan::is_accepted(cluster, observed));
+    if let Some(served) = served {
+        // A refused spec changes neither the issuer nor the names, but renewals go on.
+        if served.issuer.starts_with("chatd client-ca ") {
+            let addresses = cluster.spec.tls.dns_names.iter();
+            let addresses = addresses.filter(|it| it.parse::<IpAddr>().is_ok()).cloned();
+            let names = served.names.into_iter().chain(addresses).collect();
+            issue(cluster.issued_tls_secret(), &client_ca, names)?;
+        }
+    } else if cluster.spec.tls.mode == TlsMode::SelfSigned {
         let mut names = internal_names(cluster);
         names.push("localhost".into());
         names.extend(cluster.spec.tls.dns_names.iter().cloned());

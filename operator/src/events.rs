@@ -57,7 +57,7 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
                 .map(|it| format!(" However, {it}."));
             let (from, to, share) = (change.previous, change.retention, change.deleted_share());
             let note = format!(
-                "The operator changed retention from {from} to {to}, which deletes {share} at once.{}",
+                "The operator changed retention from {from} to {to}, which deletes {share} at once, and whatever passes a limit from then on.{}",
                 warning.unwrap_or_default()
             );
             ("RetentionChanged", note)
@@ -68,6 +68,14 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
             name,
             ..
         } => return for_deleted_claim(cluster, observed, name),
+        Action::Delete {
+            kind: Kind::Secret,
+            name,
+            ..
+        } => (
+            "SecretDeleted",
+            format!("The operator deleted the Secret {name}, which the spec has replaced."),
+        ),
         Action::ForceDeletePod { name, .. } => (
             "PodDeleted",
             format!("The operator deleted pod {name} without waiting for its Kubernetes node."),
@@ -200,20 +208,22 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
             ("Ready" | "BackupHealthy", "True", _)
             | ("Copy", ..)
             | ("Progressing", _, "Complete" | "Paused") => EventType::Normal,
+            // A new cluster waits for its certificate.
+            ("TLSReady", _, "CertificateMissing") if before.cluster_id.is_none() => continue,
             ("Ready", ..) if was_ready => EventType::Warning,
             (
                 "Progressing" | "SpecValid" | "BackupHealthy" | "MediaHealthy" | "QuorumSpread"
-                | "RestoreReady",
+                | "RestoreReady" | "TLSReady",
                 "False",
                 _,
             )
             | (
                 "ReplacementBlocked" | "RetentionPaused" | "TooFewShards" | "FieldsIgnored"
-                | "ForeignBackups" | "BucketsShared",
+                | "ForeignBackups" | "BucketsShared" | "DataLeftBehind",
                 "True",
                 _,
             )
-            | (_, _, "CertificateExpired" | "VolumeLost") => EventType::Warning,
+            | (_, _, "VolumeLost") => EventType::Warning,
             _ => continue,
         };
         if !events.iter().any(|it| it.reason == condition.reason) {

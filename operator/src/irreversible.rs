@@ -8,7 +8,7 @@ use crate::{
     cluster::{Cluster, split_image},
     confirmation,
     crd::{Bootstrap, LATEST, RestoreMode},
-    object::{CHECKED, CLUSTER_ID, REMOVED, RESTORE_OPTIONS, RESTORED_BY, annotation},
+    object::{CHECKED, CLUSTER_ID, RESTORE_OPTIONS, RESTORED_BY, annotation},
     observed::{Observed, Overrides, requested_size},
     quantity, restore,
     validate::{Finding, Verdict},
@@ -72,8 +72,7 @@ fn declared_copy(cluster: &Cluster, observed: &Observed) -> Option<String> {
         ));
     }
     let mut restorers = observed
-        .claims
-        .iter()
+        .member_claims()
         .filter_map(|it| annotation(&it.metadata, RESTORED_BY));
     let note = "spec.bootstrap has restored nothing, because the claims hold an earlier copy. To rehearse again, uninstall this copy and delete its claims first.";
     restorers
@@ -107,10 +106,9 @@ fn keep_replication(cluster: &mut Cluster, observed: &Observed) -> Option<String
 /// New pods get the kept size too. The smallest claim counts, so that one which a person has
 /// enlarged makes no other grow.
 fn keep_volume_size(cluster: &mut Cluster, observed: &Observed) -> Option<String> {
-    let used = observed.claims.iter().filter(|it| {
-        annotation(&it.metadata, CLUSTER_ID).is_some()
-            && annotation(&it.metadata, REMOVED).is_none()
-    });
+    let used = observed
+        .member_claims()
+        .filter(|it| annotation(&it.metadata, CLUSTER_ID).is_some());
     let size = used
         .filter_map(requested_size)
         .min_by_key(|it| quantity::bytes(it))?;
@@ -185,7 +183,7 @@ fn keep_data(cluster: &mut Cluster, observed: &Observed) -> Option<String> {
 fn ignored_backup(cluster: &Cluster, bootstrap: &Bootstrap) -> Option<String> {
     let backup = &bootstrap.backup;
     let is_satisfied = match &cluster.status.restore {
-        Some(restored) => backup == LATEST || *backup == restored.backup,
+        Some(restored) => backup == LATEST || bootstrap.names_time() || *backup == restored.backup,
         None => backup == LATEST && bootstrap.optional,
     };
     (!is_satisfied).then(|| {

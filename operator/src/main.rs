@@ -46,8 +46,10 @@ struct Flags {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Prints the CustomResourceDefinition
+    /// Prints the CustomResourceDefinition of ChatCluster
     Crd,
+    /// Prints the CustomResourceDefinition of ChatBackup
+    BackupCrd,
     /// Prints the reference of the ChatCluster fields as Markdown
     CrdReference,
 }
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
     let flags = Flags::parse();
     match flags.command {
         Some(Command::Crd) => print!("{}", crd::definition()),
+        Some(Command::BackupCrd) => print!("{}", crd::backup_definition()),
         Some(Command::CrdReference) => print!("{}", crd::reference()),
         None => {
             if let Err(error) = run(flags) {

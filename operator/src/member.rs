@@ -1,6 +1,6 @@
 //! One node of a cluster: its pod, and what the node says about itself.
 
-use chat_admin::{CanStop, Phase, Status};
+use chat_admin::{CanStop, CertificateReport, Phase, Status};
 use k8s_openapi::{
     api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition},
     jiff::Timestamp,
@@ -35,6 +35,8 @@ pub(crate) struct Member {
     pub(crate) unhealthy_since: Option<Timestamp>,
     /// The node's recent failure to use the media bucket.
     pub(crate) media_error: Option<String>,
+    /// The certificates that the node has loaded.
+    pub(crate) certificates: Vec<CertificateReport>,
     /// Whether the node may stop. It is asked only while a pod is due to be deleted or evicted.
     pub(crate) can_stop: Option<CanStop>,
     /// The leaving nodes that hold no replica according to this node. It is asked only when the

@@ -54,7 +54,7 @@ impl Observed {
     /// The number of replicas that the shards are placed with. It lags behind the spec's.
     pub(crate) fn replication_factor(&self, cluster: &Cluster) -> i32 {
         let placed = self.placement.as_ref();
-        let recorded = || self.claims.iter().find_map(Layout::of);
+        let recorded = || self.member_claims().find_map(Layout::of);
         placed
             .and_then(|it| it.replication.try_into().ok())
             .or(cluster.status.replication_factor)
@@ -64,10 +64,9 @@ impl Observed {
 
     /// The number of pods that reaches every claim with a member's data.
     pub(crate) fn size_by_claims(&self, cluster: &Cluster) -> Option<usize> {
-        let used = self.claims.iter().filter(|claim| {
-            annotation(&claim.metadata, CLUSTER_ID).is_some()
-                && annotation(&claim.metadata, REMOVED).is_none()
-        });
+        let used = self
+            .member_claims()
+            .filter(|it| annotation(&it.metadata, CLUSTER_ID).is_some());
         let ordinals = used.filter_map(|claim| cluster.claim_ordinal(&claim.name_any()));
         Some(ordinals.max()? + 1)
     }

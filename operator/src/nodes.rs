@@ -5,8 +5,8 @@ use std::time::Duration;
 use chat_admin::{
     AddNodeRequest, BackupReport, BackupRequest, Backups, BootstrapRequest, CanStop,
     DecommissionRequest, DrainRequest, FinalizeRequest, Health, Overview, Placement,
-    RebalanceRequest, Refusals, RetentionOutcome, RetentionRequest, RetentionStatus, SplitRequest,
-    SplitStatus, Status,
+    RebalanceRequest, Refusals, RemovedDisks, RetentionOutcome, RetentionRequest, RetentionStatus,
+    SplitRequest, SplitStatus, Status,
 };
 use chat_client::admin::{Admin, AdminError};
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -77,7 +77,7 @@ pub trait Nodes: Send + Sync {
     fn can_stop<'a>(&'a self, node: &'a Target) -> Reply<'a, CanStop>;
     /// Starts or cancels the transfer of the node's leaderships. Its clients stay connected.
     fn set_draining<'a>(&'a self, node: &'a Target, draining: bool) -> Reply<'a, ()>;
-    /// Asks what the node has refused its clients, and why.
+    /// Asks what the node has refused its clients, and for the state of its certificates.
     fn refusals<'a>(&'a self, node: &'a Target) -> Reply<'a, Refusals>;
     /// Finalizes an upgrade.
     fn finalize<'a>(&'a self, node: &'a Target) -> Reply<'a, ()>;
@@ -99,6 +99,8 @@ pub trait Nodes: Send + Sync {
     fn promote<'a>(&'a self, node: &'a Target) -> Reply<'a, ()>;
     /// Starts a backup, which the cluster completes by itself.
     fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()>;
+    /// Names the claims of removed nodes, which keep erasures from being complete.
+    fn set_removed_disks<'a>(&'a self, node: &'a Target, disks: &'a RemovedDisks) -> Reply<'a, ()>;
     /// Bootstraps a cluster of the named nodes.
     fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()>;
     /// Asks for the members and the placement of the shards.
@@ -142,6 +144,14 @@ async fn within<T>(
 }
 
 impl Nodes for HttpNodes {
+    fn set_removed_disks<'a>(&'a self, node: &'a Target, disks: &'a RemovedDisks) -> Reply<'a, ()> {
+        async {
+            let answer = within(BACKUP_TIMEOUT, admin(node).set_removed_disks(disks)).await;
+            answer.map(drop)
+        }
+        .boxed()
+    }
+
     fn backups<'a>(&'a self, node: &'a Target) -> Reply<'a, Backups> {
         async { within(BACKUP_TIMEOUT, admin(node).backups()).await }.boxed()
     }

@@ -36,6 +36,10 @@ pub(crate) const RESTORE_OPTIONS: &str = "chat.dev/restore-options";
 pub(crate) const CREATED_BY: &str = "chat.dev/created-by";
 /// On claims: the `backup.retention` that applies to the existing backups, as JSON.
 pub(crate) const BACKUP_RETENTION: &str = "chat.dev/backup-retention";
+/// On claims: where the nodes keep the media files.
+pub(crate) const MEDIA_LOCATION: &str = "chat.dev/media-location";
+/// On claims: the destination that holds encrypted backups.
+pub(crate) const ENCRYPTED_BACKUPS: &str = "chat.dev/encrypted-backups";
 /// On claims: the UID of the ChatCluster that restored a backup onto the volume.
 pub(crate) const RESTORED_BY: &str = "chat.dev/restored-by";
 /// On claims: the role that the cluster last reported, such as `Owner` or `Copy`.
@@ -72,6 +76,7 @@ pub(crate) const NEVER_PRUNE: [(&str, &str); 3] = [
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Kind {
     Certificate,
+    ChatBackup,
     ChatCluster,
     ConfigMap,
     HTTPRoute,
@@ -89,6 +94,7 @@ impl Kind {
     pub(crate) fn resource(self) -> ApiResource {
         let (api_version, plural) = match self {
             Self::Certificate => ("cert-manager.io/v1", "certificates"),
+            Self::ChatBackup => ("chat.dev/v1alpha1", "chatbackups"),
             Self::ChatCluster => ("chat.dev/v1alpha1", "chatclusters"),
             Self::ConfigMap => ("v1", "configmaps"),
             Self::HTTPRoute => ("gateway.networking.k8s.io/v1", "httproutes"),

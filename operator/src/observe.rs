@@ -14,9 +14,10 @@ use k8s_openapi::{
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 
 use crate::{
-    admission,
-    build::apps,
+    admission, backup,
+    build::{apps, pods},
     cluster::{CONFIG_CHECK, Cluster, claim_name},
+    crd::ChatBackup,
     irreversible,
     member::{Member, is_being_created},
     membership::is_emptied,
@@ -52,6 +53,7 @@ pub(crate) async fn observe(
         cluster.default_image = image;
     }
     cluster.shards = shards::setting(cluster, &observed);
+    cluster.has_earlier_template = has_earlier_template(cluster, &observed);
     observed.overrides = irreversible::keep(cluster, &observed);
     let cluster = &*cluster;
     admission::observe(client, cluster, &mut observed).await?;
@@ -77,6 +79,13 @@ pub(crate) async fn observe(
         observed.storage_classes = classes.items;
     }
     ask_nodes(nodes, cluster, &mut observed).await;
+    observed.backup_resources = read_backup_resources(client, cluster).await?;
+    if backup::resources::needs_listing(cluster, &observed)
+        && let Some(target) = target(cluster, &observed, &observed.members[observed.contact])
+    {
+        observed.listing = Some(nodes.backups(&target).await);
+    }
+    ask_who_can_stop(nodes, cluster, &mut observed).await;
     if restore::may_miss_backups(cluster)
         && observed.cluster_id(cluster).is_none()
         && (observed.members.iter()).all(|it| it.is_in(Phase::AwaitingBootstrap))
@@ -103,6 +112,18 @@ pub(crate) async fn observe(
         member.unhealthy_since = recorded.or(Timestamp::from_second(now.as_second()).ok());
     }
     Ok(observed)
+}
+
+/// See [`Cluster::has_earlier_template`]. An upgrade of the operator must restart no pod.
+fn has_earlier_template(cluster: &Cluster, observed: &Observed) -> bool {
+    let set = observed.get(Kind::StatefulSet, &cluster.name);
+    if !cluster.backs_itself_up() || set.is_none_or(pods::turns_off_backups) {
+        return false;
+    }
+    let mut earlier = cluster.clone();
+    earlier.has_earlier_template = true;
+    irreversible::keep(&mut earlier, observed);
+    observed.has_current_template(&earlier)
 }
 
 async fn dry_run(
@@ -135,6 +156,16 @@ fn named_objects(cluster: &Cluster) -> Vec<(Kind, String)> {
         (Kind::Secret, cluster.admin_secret()),
         (Kind::Secret, cluster.signing_key_secret()),
     ];
+    // The operator deletes its own when the spec names others.
+    names.extend(
+        (cluster.spec.tls.secret_name.iter()).map(|_| (Kind::Secret, cluster.issued_tls_secret())),
+    );
+    let own_vapid_key = cluster
+        .spec
+        .push
+        .iter()
+        .filter(|it| it.vapid_key_secret_ref.is_some());
+    names.extend(own_vapid_key.map(|_| (Kind::Secret, cluster.vapid_key_secret())));
     let jwks = cluster.spec.auth.jwks.iter();
     let references = jwks.flat_map(|it| it.secret_ref.iter().chain(&it.ca_secret_ref));
     names.extend(references.map(|it| (Kind::Secret, it.name.clone())));
@@ -206,6 +237,23 @@ async fn read_objects(
     Ok(())
 }
 
+/// `None` if the CRD is not installed, or if the operator's role lacks this kind.
+async fn read_backup_resources(
+    client: &Client,
+    cluster: &Cluster,
+) -> kube::Result<Option<Vec<ChatBackup>>> {
+    let api: Api<ChatBackup> = Api::namespaced(client.clone(), &cluster.namespace);
+    match api.list(&ListParams::default()).await {
+        Ok(all) => Ok(Some(
+            all.into_iter()
+                .filter(|it| it.spec.cluster == cluster.name)
+                .collect(),
+        )),
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// How a node is reached, if its container runs and the credentials exist.
 pub(crate) fn target(cluster: &Cluster, observed: &Observed, member: &Member) -> Option<Target> {
     let token = observed.secret(&cluster.admin_secret())?.remove("token")?;
@@ -222,11 +270,6 @@ pub(crate) fn target(cluster: &Cluster, observed: &Observed, member: &Member) ->
 async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed) {
     let reach = |member| target(cluster, observed, member);
     let targets: Vec<_> = observed.members.iter().map(reach).collect();
-    let may_stop_a_pod = observed.members.iter().any(|it| {
-        it.is_host_cordoned
-            || observed.is_outdated(cluster, it)
-            || observed.is_claim_deleted(&it.name)
-    });
     let mut reachable: Vec<(&mut Member, Target)> = observed
         .members
         .iter_mut()
@@ -277,22 +320,34 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
         }
     }
 
-    if cluster.spec.media.is_some() {
-        let answers = join_all(reachable.iter().map(|(_, target)| nodes.refusals(target))).await;
-        for ((member, _), answer) in reachable.iter_mut().zip(answers) {
-            let mut reports = answer.into_iter().flat_map(|it| it.refusals);
-            let recent = reports
-                .find(|it| it.cause == "media_store" && it.last_ago_ms < RECENT_MEDIA_ERROR_MS);
-            member.media_error = recent.map(|it| it.detail);
-        }
+    let answers = join_all(reachable.iter().map(|(_, target)| nodes.refusals(target))).await;
+    for ((member, _), answer) in reachable.iter_mut().zip(answers) {
+        let answer = answer.unwrap_or_default();
+        let mut reports = answer.refusals.into_iter();
+        let recent =
+            reports.find(|it| it.cause == "media_store" && it.last_ago_ms < RECENT_MEDIA_ERROR_MS);
+        (member.media_error, member.certificates) =
+            (recent.map(|it| it.detail), answer.certificates);
     }
+}
 
-    // This question comes last, so that its answer is the freshest when a pod is deleted.
-    if may_stop_a_pod {
-        let answers = join_all(reachable.iter().map(|(_, target)| nodes.can_stop(target))).await;
-        for ((member, _), answer) in reachable.iter_mut().zip(answers) {
-            member.can_stop = answer.ok();
-        }
+/// This question follows the others, so that its answer is the freshest when a pod is deleted.
+async fn ask_who_can_stop(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed) {
+    let may_stop_a_pod = observed.members.iter().any(|it| {
+        it.is_host_cordoned
+            || observed.is_outdated(cluster, it)
+            || observed.is_claim_deleted(&it.name)
+    });
+    if !may_stop_a_pod {
+        return;
+    }
+    let questions = observed.members.iter().map(|member| {
+        let target = target(cluster, observed, member).filter(|_| member.is_in(Phase::Running));
+        async move { nodes.can_stop(&target?).await.ok() }
+    });
+    let answers = join_all(questions).await;
+    for (member, answer) in observed.members.iter_mut().zip(answers) {
+        member.can_stop = answer;
     }
 }
 

@@ -19,12 +19,12 @@ use kube::api::DynamicObject;
 use crate::{
     build::pods,
     cluster::{Cluster, claim_name, split_image},
-    crd::Bootstrap,
+    crd::{Bootstrap, ChatBackup},
     member::Member,
     nodes::Refusal,
     object::{
-        self, CHECKED, CHECKED_SIZE, CLUSTER_ID, Kind, RESTARTED_AT, RESTORE_OPTIONS, RESTORED_BY,
-        RESTORES, REVISION, ROLE,
+        self, CHECKED, CHECKED_SIZE, CLUSTER_ID, Kind, REMOVED, RESTARTED_AT, RESTORE_OPTIONS,
+        RESTORED_BY, RESTORES, REVISION, ROLE,
     },
 };
 
@@ -95,6 +95,10 @@ pub(crate) struct Observed {
     pub(crate) placement: Option<Placement>,
     /// The backup jobs and the role of the cluster, as that node knows them.
     pub(crate) backups: Option<BackupReport>,
+    /// The backups in the destination, if the ChatBackups need them or the node has not reported on it.
+    pub(crate) listing: Option<Result<Backups, String>>,
+    /// The ChatBackups of this cluster, or `None` if the operator cannot read that kind.
+    pub(crate) backup_resources: Option<Vec<ChatBackup>>,
     /// What the destination holds, if a bootstrap is due that could start an empty cluster beside it.
     pub(crate) earlier_backups: Option<Result<Backups, String>>,
     /// Why a dry run of the decommission or rebalance that is due was refused.
@@ -125,6 +129,17 @@ impl Observed {
             .find(|it| it.metadata.name.as_deref() == Some(name))
     }
 
+    /// The claims without those of removed nodes, which record no cluster.
+    pub(crate) fn member_claims(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
+        (self.claims.iter()).filter(|it| object::annotation(&it.metadata, REMOVED).is_none())
+    }
+
+    /// The first value of an annotation on those claims.
+    pub(crate) fn recorded(&self, key: &str) -> Option<&str> {
+        self.member_claims()
+            .find_map(|it| object::annotation(&it.metadata, key))
+    }
+
     /// The claim of the pod with this name.
     pub(crate) fn claim_of(&self, pod: &str) -> Option<&PersistentVolumeClaim> {
         self.claim(&claim_name(pod))
@@ -141,11 +156,7 @@ impl Observed {
 
     /// The backup that some node has yet to restore.
     pub(crate) fn unfinished_restore(&self, cluster: &Cluster) -> Option<&str> {
-        let marked = self
-            .claims
-            .iter()
-            .find_map(|it| object::annotation(&it.metadata, RESTORES));
-        marked.or_else(|| {
+        self.recorded(RESTORES).or_else(|| {
             self.members
                 .iter()
                 .find_map(|it| self.unmarked_restore(cluster, it))
@@ -186,6 +197,17 @@ impl Observed {
         set.data["spec"]["template"]["metadata"]["annotations"][key].as_str()
     }
 
+    /// Whether the live StatefulSet has the pod template of the spec.
+    pub(crate) fn has_current_template(&self, cluster: &Cluster) -> bool {
+        self.template_annotation(cluster, REVISION) == Some(&pods::revision(cluster))
+    }
+
+    /// The pods of the nodes, including those that are being deleted.
+    pub(crate) fn node_pods(&self) -> impl Iterator<Item = &Pod> {
+        let members = self.members.iter().chain(&self.departing);
+        members.filter_map(|it| it.pod.as_ref())
+    }
+
     /// A hash of the revision and the size of the live StatefulSet.
     pub(crate) fn rollout(&self, cluster: &Cluster) -> String {
         let template = [REVISION, RESTARTED_AT].map(|it| self.template_annotation(cluster, it));
@@ -215,9 +237,7 @@ impl Observed {
         let (key, size) = (pods::check_key(cluster), pods::size_key(cluster));
         let template = |name| self.template_annotation(cluster, name);
         // An earlier operator recorded no size, and its upgrade must hold up no cluster.
-        if template(REVISION) == Some(&pods::revision(cluster))
-            && self.default_memory_limit_bytes.is_none()
-        {
+        if self.has_current_template(cluster) && self.default_memory_limit_bytes.is_none() {
             return Checked::All;
         }
         let members = self.members.iter();
@@ -279,8 +299,7 @@ impl Observed {
             .members
             .iter()
             .find_map(|it| it.status.as_ref()?.cluster.as_deref());
-        let mut claims = self.claims.iter();
-        let marked = claims.find_map(|it| object::annotation(&it.metadata, CLUSTER_ID));
+        let marked = self.recorded(CLUSTER_ID);
         let recorded = cluster.status.cluster_id.as_deref();
         reported.or(recorded).or(marked).map(str::to_owned)
     }

@@ -1,6 +1,7 @@
 //! Chooses the next safe actions for a cluster from what was observed. It does no I/O.
 
 mod action;
+mod backup_resources;
 mod bootstrap;
 mod budget;
 mod check;
@@ -13,6 +14,7 @@ mod size;
 mod split;
 #[cfg(test)]
 mod tests;
+mod unused;
 mod volumes;
 
 use kube::ResourceExt as _;
@@ -28,13 +30,14 @@ use crate::{
     cluster::Cluster,
     crd::ReconcileMode,
     member::Member,
-    object::{CONFIG, CREDENTIALS, Kind, Object, REVISION, annotation, hash},
-    observed::{Checked, Observed, belongs_to},
+    nodes::MembershipChange,
+    object::{CREDENTIALS, Kind, Object, annotation, hash},
+    observed::{Checked, Observed},
     validate::{self, Finding},
 };
 
 /// `credentials` are the Secrets and the key set as they should be. Actions are carried out in
-/// order. The first failure ends the reconciliation, unless the action is a backup or a promotion, or
+/// order. The first failure ends the reconciliation, unless [`Action::is_independent`] or
 /// [`Action::is_exposure`] holds.
 pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object]) -> Step {
     if cluster.spec.reconcile == ReconcileMode::Paused {
@@ -71,29 +74,63 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     }
     // The budget closes before a drain begins, so that an eviction cannot stop a second node.
     actions.extend(Budget::of(cluster, observed, &step).actions(cluster));
-    // A refused route is neither created nor changed, and the objects that clients already use stay as they are.
-    let is_route_refused = validate::plain_route(cluster).is_some();
-    for object in &network {
-        let exists = observed.get(object.kind, &object.name).is_some();
-        let apply = Action::Apply(object.clone());
-        let waits = object.kind == Kind::HTTPRoute || (exists && apply.is_exposure(cluster));
-        if !(is_route_refused && waits) {
-            actions.push(apply);
-        }
+    let is_accepted = is_accepted(cluster, observed);
+    let waits_for_tls = is_accepted && exposure::waits_for_tls(cluster, observed, &network);
+    let exists = |kind, it: &Object| observed.get(kind, &it.name).is_some();
+    let applies = |it: &&Object| match it.kind {
+        Kind::Service if it.name == cluster.nodes_service() && !exists(it.kind, it) => true,
+        // The check needs the certificate.
+        Kind::Certificate if !exists(Kind::Secret, it) => true,
+        Kind::Service if it.name == cluster.name && waits_for_tls => false,
+        _ => is_accepted,
+    };
+    actions.extend(network.iter().filter(applies).cloned().map(Action::Apply));
+    // These precede the step, which may restart the member that is asked.
+    let retention = crate::retention::due(cluster, observed).filter(|_| is_accepted);
+    actions.extend(retention.map(Action::SetRetention));
+    let disks = crate::left_behind::due(cluster, observed);
+    // A node is removed only once erasures wait for its claim.
+    let waits = |it: &Action| {
+        disks.is_some() && matches!(it, Action::ChangeMembership(MembershipChange::Remove(_)))
+    };
+    actions.extend(disks.clone().map(Action::SetRemovedDisks));
+    actions.extend(step.actions.into_iter().filter(|it| !waits(it)));
+    actions.extend(unused::configurations(cluster, observed));
+    if is_accepted && !waits_for_tls {
+        actions.extend(unused::network(cluster, observed, &network));
     }
-    // This precedes the step, which may restart the member that is asked.
-    actions.extend(crate::retention::due(cluster, observed).map(Action::SetRetention));
-    actions.extend(step.actions);
-    let unused = remove_unused(cluster, observed, &network).into_iter();
-    actions.extend(unused.filter(|it| !(is_route_refused && it.needs_exposure(cluster, observed))));
+    if step.progress == Progress::Complete {
+        actions.extend(unused::credentials(cluster, observed));
+    }
     // The member that is asked must not be about to stop.
     if step.draining != Some(observed.contact) {
         actions.extend(crate::backup::due(cluster, observed).map(Action::StartBackup));
-        actions.extend(crate::restore::is_promotion_due(observed).then_some(Action::Promote));
+        let promotes = is_accepted && crate::restore::is_promotion_due(observed);
+        actions.extend(promotes.then_some(Action::Promote));
     }
+    actions.extend(backup_resources::actions(cluster, observed));
     // A quota may refuse this indefinitely, which must not hold up anything else.
-    actions.extend(volumes::expand(cluster, observed));
+    if is_accepted {
+        actions.extend(volumes::expand(cluster, observed));
+    }
     Step { actions, ..step }
+}
+
+/// Whether the spec has passed every check. Until then nothing of it applies. A Secret that is damaged later
+/// stops only the restart of pods.
+pub(crate) fn is_accepted(cluster: &Cluster, observed: &Observed) -> bool {
+    let has_passed = || {
+        let (config_map, digest) = (
+            config::config_map(cluster).name,
+            credentials_digest(observed, cluster),
+        );
+        check::plan(cluster, observed, &config_map, &digest).is_none()
+    };
+    cluster
+        .status
+        .accepted_generation
+        .is_some_and(|it| Some(it) == cluster.generation)
+        || (validate::blocker(cluster, observed).is_none() && has_passed())
 }
 
 /// The StatefulSet and its pods.
@@ -109,7 +146,7 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
     if observed
         .get(Kind::Secret, &cluster.client_tls_secret())
         .is_none()
-        && let Err(missing) = validate::client_certificate(cluster, observed)
+        && let Err(missing) = crate::tls::client_secret(cluster, observed)
     {
         return Step::idle(Progress::Working(missing));
     }
@@ -118,6 +155,14 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
     {
         let message = format!("The claim {claim} of an earlier cluster is still being deleted.");
         return Step::working("WaitingForVolumes", message);
+    }
+    // A restore can need the name of a claim that a scale-in has left.
+    let new = observed.members.iter().filter(|_| live.is_none());
+    let mut removed = new.filter(|it| observed.holds_removed_node(&it.name));
+    if let Some(claim) = removed.find_map(|it| observed.claim_of(&it.name)) {
+        let message = "The operator is deleting the claims of removed pods.";
+        let delete = Action::delete(Kind::PersistentVolumeClaim, &claim.metadata);
+        return Step::working("DeletingVolumes", message).with(delete);
     }
     if let Some(claim) = validate::terminating_claim(observed) {
         return Step::idle(Progress::Blocked(claim));
@@ -146,8 +191,7 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
             if let Some(from) = observed.live_size(cluster).filter(|it| *it != size) {
                 return scale::resize(from, size);
             }
-            let revision = pods::revision(cluster);
-            let is_current = observed.template_annotation(cluster, REVISION) == Some(&revision);
+            let is_current = observed.has_current_template(cluster);
             // A pod that is deleted before the StatefulSet controller has seen the template would
             // come back with the previous one.
             let is_seen = live.is_some_and(|set| {
@@ -245,41 +289,6 @@ fn refresh_credentials<'a>(
     stale.map(|member| Action::annotate(member, CREDENTIALS, Some(digest)))
 }
 
-/// Deletes optional objects that the spec no longer asks for, and configurations that no pod uses.
-fn remove_unused(cluster: &Cluster, observed: &Observed, network: &[Object]) -> Vec<Action> {
-    let pods = observed
-        .members
-        .iter()
-        .filter_map(|it| it.pod.as_ref())
-        .chain(observed.departing.iter().filter_map(|it| it.pod.as_ref()))
-        .chain(&observed.check_pods);
-    let mut configs: Vec<_> = pods
-        .filter_map(|pod| annotation(&pod.metadata, CONFIG))
-        .collect();
-    configs.extend(observed.template_annotation(cluster, CONFIG));
-    let current = config::config_map(cluster).name;
-    configs.push(&current);
-    // While a pod is missing, the StatefulSet controller may be creating it from an older template.
-    let has_all_pods = observed.members.iter().all(|it| it.pod.is_some());
-    let is_unused = |kind: Kind, name: &str| match kind {
-        Kind::ConfigMap => {
-            has_all_pods
-                && name.starts_with(&config::name_prefix(cluster))
-                && !configs.contains(&name)
-        }
-        _ => {
-            exposure::OPTIONAL_KINDS.contains(&kind)
-                && !network.iter().any(|it| it.kind == kind && it.name == name)
-        }
-    };
-    observed
-        .objects
-        .iter()
-        .filter(|((kind, name), live)| is_unused(*kind, name) && belongs_to(live, cluster))
-        .filter_map(|((kind, _), live)| Action::delete(*kind, &live.metadata))
-        .collect()
-}
-
 /// What is wrong with the spec, if anything.
 pub(crate) fn spec_problem(
     cluster: &Cluster,
@@ -290,9 +299,7 @@ pub(crate) fn spec_problem(
         Progress::Invalid(finding) => Some(finding.clone()),
         _ => validate::blocker(cluster, observed)
             .or_else(|| validate::too_few_replicas(cluster, observed))
-            .or_else(|| validate::refused_expansion(cluster, observed))
             .or_else(|| crate::retention::problem(cluster, observed))
-            .or_else(|| crate::backup::problem(cluster))
             .or_else(|| crate::shards::problem(cluster, observed)),
     }
 }

@@ -235,12 +235,13 @@ impl Reconciler {
                 .unwrap_or_else(|| self.options.default_image.clone()),
             status,
             shards: crate::shards::DEFAULT_COUNT,
+            has_earlier_template: false,
             operator_namespace: self.options.namespace.clone(),
         })
     }
 
-    /// Also returns the first refusal of a client Service or a route. A refused backup or promotion is an error
-    /// that holds up no other action.
+    /// Also returns the first refusal of a client Service or a route. The failure of an independent action
+    /// is an error that holds up no other.
     async fn apply(
         &self,
         applier: &Applier<'_>,
@@ -264,7 +265,7 @@ impl Reconciler {
                     refusal.get_or_insert_with(|| error.to_string());
                     continue;
                 }
-                Err(error) if matches!(action, Action::StartBackup(_) | Action::Promote) => {
+                Err(error) if action.is_independent() => {
                     postponed.get_or_insert(error);
                     continue;
                 }

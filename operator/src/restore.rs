@@ -9,7 +9,7 @@ use crate::{
     cluster::Cluster,
     crd::{RestoreMode, RestoreStatus},
     layout::Layout,
-    object::{ROLE, annotation},
+    object::{RESTORED_BY, ROLE, annotation},
     observed::Observed,
     validate::{Finding, Verdict},
 };
@@ -32,17 +32,31 @@ pub(crate) const fn role_name(role: ClusterRole) -> &'static str {
 /// The role on the claims. If they differ, a promotion is being recorded, so `Copy` is out of date.
 pub(crate) fn recorded_role(observed: &Observed) -> Option<&str> {
     let roles = observed
-        .claims
-        .iter()
+        .member_claims()
         .filter_map(|it| annotation(&it.metadata, ROLE));
     roles.min_by_key(|it| *it == COPY)
 }
 
 /// Whether the cluster has run, and no node still has to download a backup.
 pub(crate) fn has_data(cluster: &Cluster, observed: &Observed) -> bool {
-    let has_run = observed.claims.iter().any(|it| Layout::of(it).is_some());
+    let has_run = observed.member_claims().any(|it| Layout::of(it).is_some());
     cluster.status.current_version.is_some()
         || (has_run && observed.unfinished_restore(cluster).is_none())
+}
+
+/// Whether the cluster acts as a copy, or may turn out to be one when its restore has ended.
+pub(crate) fn may_be_copy(cluster: &Cluster, observed: &Observed) -> bool {
+    let reported = observed.backups.as_ref().map(|it| role_name(it.role));
+    let role = reported
+        .or_else(|| Some(&cluster.status.restore.as_ref()?.role))
+        .or_else(|| recorded_role(observed));
+    match role {
+        Some(role) => ![OWNER, UNCONFIRMED].contains(&role),
+        None => {
+            observed.recorded(RESTORED_BY).is_some()
+                || (observed.overrides.bootstrap.is_some() && !has_data(cluster, observed))
+        }
+    }
 }
 
 fn declared_mode(observed: &Observed) -> Option<RestoreMode> {
@@ -121,7 +135,7 @@ pub(crate) fn copy(observed: &Observed) -> Option<Verdict> {
         ClusterRole::Copy => (
             Some(true),
             "CopyOfSource",
-            "It changes none of its source's backups and media files, and sends nothing to the source's webhooks and devices. If the source is gone for good, set spec.bootstrap.mode to Replacement.",
+            "It changes none of its source's backups and media files, sends nothing to the source's webhooks and devices, and gets no new public address. If the source is gone for good, set spec.bootstrap.mode to Replacement.",
         ),
         ClusterRole::Successor => (
             Some(true),

@@ -50,7 +50,7 @@ pub(crate) async fn observe(
 
 /// Whether this resource has bootstrapped the cluster on empty claims, and its first rollout is still running.
 fn is_new(cluster: &Cluster, observed: &Observed) -> bool {
-    let mut claims = observed.claims.iter();
+    let mut claims = observed.member_claims();
     cluster.status.current_version.is_none()
         && claims.all(|it| annotation(&it.metadata, CREATED_BY) == Some(&cluster.uid))
 }
@@ -78,16 +78,15 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<usize> {
         .then_some(retention.ordinal)
 }
 
-/// Why `spec.retention` is not applied. This problem blocks nothing else.
+pub(crate) fn invalid(cluster: &Cluster) -> Option<Finding> {
+    let cause = desired(cluster).err()?;
+    let message = format!("The cluster keeps its limits, because {cause}. Correct spec.retention.");
+    Some(Finding::new("InvalidRetention", message))
+}
+
+/// What a valid `spec.retention` waits for. The rest of the spec applies meanwhile.
 pub(crate) fn problem(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    let desired = match desired(cluster) {
-        Ok(desired) => desired,
-        Err(cause) => {
-            let message =
-                format!("The cluster keeps its limits, because {cause}. Correct spec.retention.");
-            return Some(Finding::new("InvalidRetention", message));
-        }
-    };
+    let desired = desired(cluster).ok()?;
     if let Some(RetentionOutcome { change, .. }) = unconfirmed(cluster, observed) {
         let RetentionRequest { age, size, .. } = request(cluster, true);
         let message = format!(

@@ -22,7 +22,7 @@ pub(crate) fn current(cluster: &Cluster, observed: &Observed) -> Option<i32> {
 }
 
 fn on_claims(observed: &Observed) -> Option<i32> {
-    let claims = observed.claims.iter();
+    let claims = observed.member_claims();
     let used = claims.filter(|it| annotation(&it.metadata, REMOVED).is_none());
     used.filter_map(Layout::of).map(|it| it.shards).max()
 }

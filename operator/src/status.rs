@@ -1,6 +1,7 @@
 //! Computes the status of a cluster from what was observed and planned. It does no I/O.
 
 mod membership;
+mod problem;
 mod release;
 mod spread;
 
@@ -15,8 +16,8 @@ use crate::{
     member::Member,
     object::REVISION,
     observed::{Observed, requested_size},
-    plan::{Budget, Operation, Progress, Step, spec_problem},
-    quantity, restore, retention,
+    plan::{Budget, Operation, Progress, Step, is_accepted, spec_problem},
+    quantity, restore, retention, tls,
     validate::{self, Finding, Verdict, shorten},
 };
 
@@ -52,8 +53,15 @@ pub(crate) fn status(
     let sizes = observed.claims.iter().filter_map(requested_size);
     let is_complete = *progress == Progress::Complete;
     let version = Some(cluster.version().to_owned());
+    let conditions = conditions(cluster, observed, step, outcome, progress, shards);
     ChatClusterStatus {
         observed_generation: cluster.generation,
+        accepted_generation: if is_accepted(cluster, observed) {
+            cluster.generation
+        } else {
+            cluster.status.accepted_generation
+        },
+        problem: problem::worst(&conditions),
         // A claim's mark is not copied, so deleting unwanted retained claims allows a new bootstrap.
         cluster_id: observed
             .members
@@ -104,7 +112,7 @@ pub(crate) fn status(
             .collect(),
         backup: backup::status(cluster, observed),
         restore: restore::status(cluster, observed),
-        conditions: conditions(cluster, observed, step, outcome, progress, shards),
+        conditions,
     }
 }
 
@@ -126,12 +134,11 @@ fn conditions(
 ) -> Vec<Condition> {
     let cluster_id = observed.cluster_id(cluster);
     let problem = spec_problem(cluster, observed, outcome);
-    let tls = validate::client_certificate(cluster, observed);
     let quorum = quorum(observed, shards, progress);
     let is_rollout = matches!(step.operation, None | Some(Operation::Rolling));
     let is_paused = *progress == Progress::Paused;
     let verdicts = [
-        ("Ready", ready(observed, &quorum)),
+        ("Ready", ready(cluster, observed, &quorum)),
         ("Progressing", progressing(progress)),
         (
             "Degraded",
@@ -165,10 +172,8 @@ fn conditions(
                 ),
             },
         ),
-        (
-            "TLSReady",
-            (Some(tls.is_ok()), tls.unwrap_or_else(|finding| finding)),
-        ),
+        ("TLSReady", tls::verdict(cluster, observed)),
+        ("BackupHealthy", backup::health(cluster, observed)),
         (
             "Paused",
             if is_paused {
@@ -184,7 +189,6 @@ fn conditions(
             },
         ),
     ];
-    let backup = backup::health(cluster, observed).map(|it| ("BackupHealthy", it));
     let media = cluster
         .spec
         .media
@@ -192,7 +196,6 @@ fn conditions(
         .map(|_| ("MediaHealthy", media(observed)));
     verdicts
         .into_iter()
-        .chain(backup)
         .chain(media)
         .chain(restore::readiness(cluster, observed).map(|it| ("RestoreReady", it)))
         .map(|(name, verdict)| condition(cluster, observed, name, verdict))
@@ -219,6 +222,10 @@ fn lasting_conditions(
         ("EvictionBlocked", budget.map(Budget::verdict)),
         ("Copy", restore::copy(observed)),
         ("BucketsShared", restore::shared(observed)),
+        (
+            "DataLeftBehind",
+            crate::left_behind::verdict(cluster, observed, step),
+        ),
     ];
     let foreign =
         (cluster.spec.backup.as_ref()).map(|_| ("ForeignBackups", backup::foreign(observed)));
@@ -339,9 +346,11 @@ fn quorum(observed: &Observed, shards: Option<ShardCounts>, progress: &Progress)
     }
 }
 
-fn ready(observed: &Observed, quorum: &Verdict) -> Verdict {
+fn ready(cluster: &Cluster, observed: &Observed, quorum: &Verdict) -> Verdict {
     if quorum.0 != Some(true) {
         quorum.clone()
+    } else if let Some(problem) = tls::refuses_all_clients(cluster, observed) {
+        (Some(false), problem)
     } else if observed.members.iter().any(Member::accepts_clients) {
         Finding::new(
             "Serving",

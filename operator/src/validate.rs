@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 use crate::{
     build::{apps, config, pods},
     cluster::{Cluster, claim_name},
-    crd::{PodPart, RestoreMode, TlsMode},
+    crd::{PodPart, RestoreMode},
     layout::{Layout, doubles_to},
     object::{INSTANCE_LABEL, Kind, MANAGED_BY_LABEL, OPERATOR, Object, annotation},
     observed::{Observed, belongs_to, is_bound, is_too_small},
@@ -65,9 +65,14 @@ pub(crate) fn name_conflict<'a>(
     Some(Finding::new("NameConflict", message))
 }
 
-/// The first problem that keeps the operator from creating or restarting pods.
+/// The first problem for which the operator applies nothing of the spec.
 pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    pod_problem(cluster, observed).or_else(|| plain_route(cluster))
+    pod_problem(cluster, observed)
+        .or_else(|| plain_route(cluster))
+        .or_else(|| crate::retention::invalid(cluster))
+        .or_else(|| crate::backup::problem(cluster))
+        .or_else(|| refused_expansion(cluster, observed))
+        .or_else(|| crate::locations::problem(cluster, observed))
 }
 
 /// The first problem with which a new pod could fail.
@@ -83,6 +88,7 @@ pub(crate) fn pod_problem(cluster: &Cluster, observed: &Observed) -> Option<Find
         .or_else(|| too_little_memory(cluster))
         .or_else(|| restore_without_roles(cluster, observed))
         .or_else(|| missing_secret(cluster, observed))
+        .or_else(|| crate::tls::foreign_key(cluster, observed))
         .or_else(|| missing_storage_class(cluster, observed))
         .or_else(|| abandoned_restore(cluster, observed))
 }
@@ -127,7 +133,7 @@ fn too_little_memory(cluster: &Cluster) -> Option<Finding> {
 
 /// A route without a `sectionName` attaches to every listener of its Gateway. The API server accepts it, because
 /// a resource of 0.1.6 may have one.
-pub(crate) fn plain_route(cluster: &Cluster) -> Option<Finding> {
+fn plain_route(cluster: &Cluster) -> Option<Finding> {
     let route = cluster.spec.listeners.http_route.as_ref()?;
     let mut parents = route.parent_refs.iter();
     let parent = parents.find(|it| it.section_name.as_deref().is_none_or(str::is_empty))?;
@@ -201,7 +207,7 @@ pub(crate) fn missing_secret(cluster: &Cluster, observed: &Observed) -> Option<F
 /// and enough pods for their replicas.
 pub(crate) fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let is_adopted = cluster.status.cluster_id.is_some();
-    observed.claims.iter().find_map(|claim| {
+    observed.member_claims().find_map(|claim| {
         let layout = Layout::of(claim)?;
         let wanted = Layout {
             shards: cluster.spec.shards.count.unwrap_or(layout.shards),
@@ -282,8 +288,8 @@ pub(crate) fn can_expand(claim: &PersistentVolumeClaim, observed: &Observed) -> 
             .any(|it| it.metadata.name.as_ref() == name && it.allow_volume_expansion == Some(true))
 }
 
-/// A volume that should grow and cannot. This problem blocks nothing else.
-pub(crate) fn refused_expansion(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+/// A volume that should grow and cannot.
+fn refused_expansion(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let mut claims = observed
         .staying(cluster)
         .iter()
@@ -312,42 +318,4 @@ pub(crate) fn terminating_claim(observed: &Observed) -> Option<Finding> {
         );
         Some(Finding::new("ClaimTerminating", message))
     })
-}
-
-/// The state of the certificate that clients see.
-pub(crate) fn client_certificate(
-    cluster: &Cluster,
-    observed: &Observed,
-) -> Result<Finding, Finding> {
-    let name = cluster.client_tls_secret();
-    let Some(pem) = observed
-        .secret(&name)
-        .and_then(|mut data| data.remove("tls.crt"))
-    else {
-        let advice = match cluster.spec.tls.mode {
-            TlsMode::SelfSigned => "The operator issues it.".to_owned(),
-            TlsMode::CertManager => {
-                format!("cert-manager issues it: see kubectl describe certificate {name}.")
-            }
-            TlsMode::Secret => "Create it with kubectl create secret tls.".to_owned(),
-        };
-        let message = format!("The Secret {name} has no certificate. {advice}");
-        return Err(Finding::new("CertificateMissing", message));
-    };
-    match crate::credentials::expiry(&pem) {
-        None => Err(Finding::new(
-            "CertificateInvalid",
-            format!(
-                "The entry tls.crt of the Secret {name} does not begin with a PEM certificate. Replace it."
-            ),
-        )),
-        Some(expiry) if expiry <= observed.now => Err(Finding::new(
-            "CertificateExpired",
-            format!("The certificate in the Secret {name} expired at {expiry}. Replace it."),
-        )),
-        Some(expiry) => Ok(Finding::new(
-            "CertificateValid",
-            format!("The certificate in the Secret {name} is valid until {expiry}."),
-        )),
-    }
 }

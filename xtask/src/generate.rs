@@ -26,6 +26,16 @@ const GENERATED: &[(&str, &str, &str)] = &[
         "chat-operator",
         "crd",
     ),
+    (
+        "crds/chatbackups.chat.dev.yaml",
+        "chat-operator",
+        "backup-crd",
+    ),
+    (
+        "charts/chat-operator/files/chatbackups.chat.dev.yaml",
+        "chat-operator",
+        "backup-crd",
+    ),
 ];
 
 /// A file, and the program and the test that check it or, on request, write it.

@@ -54,8 +54,9 @@ pub(crate) fn run(options: &image::Options) -> Result<ExitCode> {
         package.arg("package").arg(copy.path());
         must_pass(chart, package.arg("--destination").arg(&folder))?;
     }
-    let crd = "chatclusters.chat.dev.yaml";
-    fs::copy(root().join("crds").join(crd), folder.join(crd))?;
+    for crd in ["chatclusters.chat.dev.yaml", "chatbackups.chat.dev.yaml"] {
+        fs::copy(root().join("crds").join(crd), folder.join(crd))?;
+    }
     must_pass("npm pack", &mut npm::pack(&folder))?;
 
     verify::run(&folder.join(format!("{binaries}.tar.gz")), &binaries)

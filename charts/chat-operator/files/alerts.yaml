@@ -73,8 +73,16 @@ rules:
     labels:
       severity: warning
     annotations:
-      summary: The backups of a ChatCluster fail or are overdue.
+      summary: The backups of a ChatCluster are missing, fail or are overdue.
       description: The BackupHealthy condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 1 hour.
+  - alert: ChatClusterDataLeftBehind
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="DataLeftBehind"}) == 1
+    for: 24h
+    labels:
+      severity: warning
+    annotations:
+      summary: A ChatCluster has data that its erasures cannot reach.
+      description: The DataLeftBehind condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has been True for a day.
   - alert: ChatClusterForeignBackups
     expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="ForeignBackups"}) == 1
     for: 15m

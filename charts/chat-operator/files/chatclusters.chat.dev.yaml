@@ -19,6 +19,12 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
+    - jsonPath: .status.problem
+      name: Problem
+      type: string
+    - jsonPath: .status.backup.lastSuccess.startedAt
+      name: Last backup
+      type: date
     - jsonPath: .spec.replicas
       name: Replicas
       type: integer
@@ -30,6 +36,7 @@ spec:
       type: integer
     - jsonPath: .status.shards.underReplicated
       name: Under-replicated
+      priority: 1
       type: integer
     - jsonPath: .status.conditions[?(@.type=="Progressing")].reason
       name: Operation
@@ -115,7 +122,7 @@ spec:
                       rule: '!has(self.caSecretRef) || has(self.url)'
                 type: object
               backup:
-                description: Turns on online backups, on a schedule or on request.
+                description: Turns on online backups.
                 nullable: true
                 properties:
                   destination:
@@ -227,20 +234,20 @@ spec:
                     type: object
                   overdueAfter:
                     default: 6h
-                    description: How long after its scheduled time a backup may still be missing before the condition `BackupHealthy` becomes False.
+                    description: How long after its scheduled time a backup may still be running or missing before the condition `BackupHealthy` becomes False.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
                     - message: backup.overdueAfter must be a duration with the units m (minutes), h or d, such as 6h.
                       rule: self.matches('^([0-9]{1,5}(m|h|d))+$')
                   requestedAt:
-                    description: Any change of this text starts one backup. The current time is the usual value.
+                    description: Any change of this text starts one backup, as a ChatBackup does.
                     nullable: true
                     pattern: ^[ -~]{1,64}$
                     type: string
                   retention:
                     default: {}
-                    description: Which backups are deleted after each backup that the operator starts. The newest one always stays, and without a limit all do.
+                    description: Which backups are deleted. The newest one always stays. Without a limit, only the five-minute backups thin out. Without `schedule`, a change starts a rolling restart.
                     properties:
                       age:
                         description: The age at which a backup is deleted even if another field keeps it, such as `30d` or `12h`.
@@ -272,7 +279,7 @@ spec:
                         type: integer
                     type: object
                   schedule:
-                    description: When backups start, as a cron expression of five fields in UTC, such as `0 2 * * *`. A cluster without a backup takes its first one at once. When it is unset, backups start only on request.
+                    description: When the operator starts backups, as a cron expression of five fields in UTC. When it is unset, the nodes take one every five minutes, from chatd 0.1.7 on. Setting or removing it starts a rolling restart.
                     maxLength: 128
                     nullable: true
                     type: string
@@ -310,9 +317,9 @@ spec:
                     type: object
                   backup:
                     default: latest
-                    description: The ID of the backup, or `latest`.
+                    description: The ID of the backup, `latest`, or a time such as `2027-01-08T14:05:00Z` for the newest backup that began by then.
                     maxLength: 64
-                    pattern: ^[A-Za-z0-9-]+$
+                    pattern: ^([A-Za-z0-9-]+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]+)?(Z|[-+][0-9]{2}:[0-9]{2}))$
                     type: string
                   encryptionKeysSecretRef:
                     description: A Secret with the keys that decrypt the backup. The default is `backup.encryptionKeysSecretRef`.
@@ -2062,14 +2069,14 @@ spec:
                 default:
                   reclaim:
                     onDelete: Retain
-                    onScaleIn: Retain
+                    onScaleIn: Delete
                   size: 10Gi
                 description: The persistent volume of each node.
                 properties:
                   reclaim:
                     default:
                       onDelete: Retain
-                      onScaleIn: Retain
+                      onScaleIn: Delete
                     description: What happens to the volumes when they are no longer used.
                     properties:
                       onDelete:
@@ -2080,8 +2087,8 @@ spec:
                         - Delete
                         type: string
                       onScaleIn:
-                        default: Retain
-                        description: '`Retain` keeps the claim of a pod that a scale-in has emptied and removed, until a scale-out needs its name. `Delete` deletes it after the removal. A new pod never starts on such a claim.'
+                        default: Delete
+                        description: '`Delete` deletes the claim of a pod that a scale-in has removed. `Retain` keeps it until a scale-out needs its name. It still holds messages, so no erasure completes meanwhile.'
                         enum:
                         - Retain
                         - Delete
@@ -2262,6 +2269,11 @@ spec:
             description: The state of the cluster as the operator last observed it.
             nullable: true
             properties:
+              acceptedGeneration:
+                description: The newest generation that has passed all checks. Nothing of a later one applies yet.
+                format: int64
+                nullable: true
+                type: integer
               backup:
                 description: The state of the backups. It is absent without `spec.backup`.
                 nullable: true
@@ -2282,7 +2294,7 @@ spec:
                     - startedAt
                     type: object
                   lastSuccess:
-                    description: The newest complete backup.
+                    description: The newest complete backup. It is absent if the destination lacks it.
                     nullable: true
                     properties:
                       id:
@@ -2320,13 +2332,18 @@ spec:
                     - endedAt
                     - id
                     type: object
+                  listedAfterJob:
+                    description: The number of the job after which the operator has last listed the backups for the ChatBackups.
+                    format: int64
+                    nullable: true
+                    type: integer
                   nextScheduledAt:
-                    description: The next time of the schedule.
+                    description: The next time of `spec.backup.schedule`.
                     format: date-time
                     nullable: true
                     type: string
                   requestedAt:
-                    description: The last value of `spec.backup.requestedAt` whose backup has ended, with success or not, or that `DestinationInUse` has kept from starting.
+                    description: The last value of `spec.backup.requestedAt` whose backup has ended, with success or not, or that `BackupHealthy` has refused.
                     nullable: true
                     type: string
                   running:
@@ -2343,7 +2360,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused`, `TooFewShards` and `BucketsShared` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, `RestoreReady` for an owner that also has `spec.bootstrap`, and `MediaHealthy` with `spec.media`.
+                description: The conditions. The manual's page on troubleshooting explains each of them.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -2467,6 +2484,10 @@ spec:
                 - since
                 - step
                 type: object
+              problem:
+                description: The reason of the worst condition. It is absent if none needs attention.
+                nullable: true
+                type: string
               readyReplicas:
                 description: The number of pods that accept clients.
                 format: int32

@@ -19,6 +19,10 @@ rules:
   - apiGroups: [chat.dev]
     resources: [chatclusters/status]
     verbs: [patch]
+  # It takes the backup that a ChatBackup asks for, and keeps one for each other backup.
+  - apiGroups: [chat.dev]
+    resources: [chatbackups]
+    verbs: [list, watch, create, patch, delete]
   # It runs the nodes as a StatefulSet, and never deletes one. Kubernetes can demand delete of
   # whoever changes an owner reference, which the operator does to adopt a restored object.
   - apiGroups: [apps]
@@ -46,7 +50,7 @@ rules:
     resources: [configmaps]
     verbs: [get, list, create, patch, delete]
   # It issues certificates, tokens and the signing key, and reads the Secrets that a spec names.
-  # It needs delete for owner references, as with claims. It cannot list or watch Secrets.
+  # It deletes its keys once the spec has replaced them. It cannot list or watch Secrets.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create, patch, delete]

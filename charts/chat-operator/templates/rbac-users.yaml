@@ -9,7 +9,7 @@ metadata:
 rules:
   # A ChatCluster holds no secret values, so anyone who can view a namespace may read it.
   - apiGroups: [chat.dev]
-    resources: [chatclusters, chatclusters/status, chatclusters/scale]
+    resources: [chatclusters, chatclusters/status, chatclusters/scale, chatbackups]
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -21,7 +21,7 @@ metadata:
 rules:
   # The edit and admin roles can already run pods and read Secrets. Only the operator writes the status.
   - apiGroups: [chat.dev]
-    resources: [chatclusters]
+    resources: [chatclusters, chatbackups]
     verbs: [get, list, watch, create, update, patch, delete, deletecollection]
   # kubectl scale writes to this subresource.
   - apiGroups: [chat.dev]

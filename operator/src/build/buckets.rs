@@ -101,8 +101,8 @@ fn accepted_loss(bootstrap: &Bootstrap) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(","))
 }
 
-/// The settings by dotted key, without the key files. The schedule and age of backups are
-/// no settings, so their change restarts no pod.
+/// The settings by dotted key, without the key files. The operator's own requests carry the count and age of
+/// backups, so with a schedule their change restarts no pod.
 pub(super) fn settings(cluster: &Cluster) -> Value {
     let media = cluster.spec.media.as_ref();
     let retention = cluster.spec.backup.as_ref().map(|it| &it.retention);
@@ -118,6 +118,11 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
         "backup.keep_daily": retention.map(|it| it.daily),
         "backup.verify_interval_s": verify_interval_s(cluster),
     });
+    if let Some(retention) = retention.filter(|_| cluster.backs_itself_up()) {
+        settings["backup.keep_last"] = json!(retention.count);
+        settings["backup.max_age_s"] =
+            json!(retention.age.as_deref().and_then(crate::backup::seconds));
+    }
     if let Some(bootstrap) = &cluster.spec.bootstrap {
         settings["restore.backup"] = json!(bootstrap.backup);
         settings["restore.optional"] = json!(bootstrap.optional.then_some(true));
@@ -148,6 +153,7 @@ pub(crate) fn destination_hash(cluster: &Cluster) -> Option<String> {
     let mut fields = json!(backup.destination);
     fields["encryption"] = json!(backup.encryption_keys_secret_ref);
     fields["count"] = json!(keep_last(&backup.retention));
+    fields["limits"] = json!(cluster.backs_itself_up().then_some(&backup.retention));
     fields["hourly"] = json!(backup.retention.hourly);
     fields["daily"] = json!(backup.retention.daily);
     Some(hash(&fields))

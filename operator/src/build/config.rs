@@ -204,6 +204,14 @@ pub(crate) fn config_map(cluster: &Cluster) -> Object {
     cluster.object(Kind::ConfigMap, &name, manifest)
 }
 
+/// Whether the nodes with this ConfigMap accept WebSocket without TLS.
+pub(crate) fn allows_plain(config_map: &Value) -> bool {
+    let text = config_map["data"]["chatd.yaml"]
+        .as_str()
+        .unwrap_or_default();
+    !serde_yaml::from_str::<Value>(text).is_ok_and(|it| it["tls"]["allow_plain"] == false)
+}
+
 pub(crate) fn name_prefix(cluster: &Cluster) -> String {
     format!("{}-config-", cluster.name)
 }

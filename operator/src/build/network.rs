@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 use crate::{
     cluster::{ADMIN_PORT, API_PORT, CLIENT_PORT, Cluster, NODE, PEER_PORT},
     crd::{Exposure, ServiceMode, ServiceType, TrafficPolicy},
-    object::{Kind, NAME_LABEL, OPERATOR, Object},
+    object::{Kind, MANAGED_BY_LABEL, NAME_LABEL, OPERATOR, Object, label},
     observed::Observed,
+    restore,
 };
 
 /// By default, the two controllers that are built on nginx refuse a body above 1 MiB, and hold it back until it is
@@ -18,8 +19,45 @@ const UPLOAD_ANNOTATIONS: [(&str, &str); 3] = [
     ("nginx.org/client-max-body-size", "0"),
 ];
 
-/// The objects of this module that the spec asks for.
+/// The objects of this module that the spec asks for. A copy gets none that could take its source's clients.
 pub(crate) fn objects(cluster: &Cluster, observed: &Observed) -> Vec<Object> {
+    // A cluster that has data and a public address may have users, and its address would not come back.
+    if !restore::may_be_copy(cluster, observed)
+        || (is_public(observed) && restore::has_data(cluster, observed))
+    {
+        return as_specified(cluster, observed);
+    }
+    let mut copy = cluster.clone();
+    let (listeners, api) = (&mut copy.spec.listeners, &mut copy.spec.server_api.service);
+    let service = &mut listeners.service;
+    (service.kind, api.kind) = (ServiceType::ClusterIP, ServiceType::ClusterIP);
+    // Controllers such as external-dns take host names from annotations.
+    for annotations in [
+        &mut service.annotations,
+        &mut service.websocket_annotations,
+        &mut service.quic_annotations,
+        &mut listeners.nodes_service_annotations,
+        &mut api.annotations,
+    ] {
+        annotations.clear();
+    }
+    (listeners.ingress, listeners.http_route) = (None, None);
+    as_specified(&copy, observed)
+}
+
+fn is_public(observed: &Observed) -> bool {
+    observed.objects.iter().any(|((kind, _), live)| {
+        let is_public = match kind {
+            Kind::Service => live.data["spec"]["type"]
+                .as_str()
+                .is_some_and(|it| it != "ClusterIP"),
+            kind => matches!(kind, Kind::Ingress | Kind::HTTPRoute),
+        };
+        is_public && label(&live.metadata, MANAGED_BY_LABEL) == Some(OPERATOR)
+    })
+}
+
+fn as_specified(cluster: &Cluster, observed: &Observed) -> Vec<Object> {
     let mut objects = vec![nodes_service(cluster)];
     objects.extend(client_services(cluster));
     objects.extend(api_service(cluster));

@@ -22,6 +22,7 @@ const SHUTDOWN_SECONDS: u64 = 15;
 pub(crate) const DATA_MOUNT: &str = "/var/lib/chatd";
 const CHECK_REQUEST_BYTES: u64 = 32 << 20;
 const USER_ID: u32 = 65532;
+const BACKUP_INTERVAL: &str = "CHATD_BACKUP_INTERVAL_S";
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 /// A chatd that is too old for the level, or for this flag, names the flag in its error.
 pub(crate) const REQUIRE_LEVEL: &str = "--require-level";
@@ -80,6 +81,7 @@ pub(crate) fn revision(cluster: &Cluster) -> String {
         "topology": spec.topology,
         "podTemplate": spec.pod_template,
         "restartedAt": spec.update.restarted_at,
+        "backsItselfUp": cluster.backs_itself_up().then_some(true),
     }))
 }
 
@@ -196,6 +198,12 @@ pub(crate) fn check_pods(
     })
 }
 
+/// Whether a StatefulSet keeps its nodes from taking backups by themselves.
+pub(crate) fn turns_off_backups(set: &DynamicObject) -> bool {
+    let variables = set.data["spec"]["template"]["spec"]["containers"][0]["env"].as_array();
+    (variables.into_iter().flatten()).any(|it| it["name"] == BACKUP_INTERVAL)
+}
+
 fn node_resources(cluster: &Cluster) -> Value {
     if cluster.spec.resources == Resources::default() {
         json!({"requests": {"cpu": "100m", "memory": "512Mi"}})
@@ -248,6 +256,12 @@ fn node_pod_spec(cluster: &Cluster, config_map: &str) -> Value {
         // The kubelet knows the request after admission. A version without the setting ignores it.
         let request = json!({"resourceFieldRef": {"resource": "requests.memory", "divisor": "1"}});
         let variable = json!({"name": "CHATD_EDGE_MEMORY_REQUEST_BYTES", "valueFrom": request});
+        extend(&mut container["env"], [variable]);
+    }
+    let sets_interval = config::user_settings(cluster).contains_key("backup.interval_s");
+    if cluster.spec.backup.iter().any(|it| it.schedule.is_some()) && !sets_interval {
+        // The schedule replaces that of the nodes. A version without the setting ignores it.
+        let variable = json!({"name": BACKUP_INTERVAL, "value": "0"});
         extend(&mut container["env"], [variable]);
     }
     container["ports"] = json!([

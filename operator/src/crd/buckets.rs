@@ -124,18 +124,18 @@ pub struct Backup {
     /// A Secret with the keys that encrypt backups, one on each line. The first encrypts, and all decrypt. A change of this field starts a rolling restart, and a change in the Secret needs none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption_keys_secret_ref: Option<SecretKey>,
-    /// When backups start, as a cron expression of five fields in UTC, such as `0 2 * * *`. A cluster without a backup takes its first one at once. When it is unset, backups start only on request.
+    /// When the operator starts backups, as a cron expression of five fields in UTC. When it is unset, the nodes take one every five minutes, from chatd 0.1.7 on. Setting or removing it starts a rolling restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub schedule: Option<String>,
-    /// Any change of this text starts one backup. The current time is the usual value.
+    /// Any change of this text starts one backup, as a ChatBackup does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[ -~]{1,64}$"))]
     pub requested_at: Option<String>,
-    /// Which backups are deleted after each backup that the operator starts. The newest one always stays, and without a limit all do.
+    /// Which backups are deleted. The newest one always stays. Without a limit, only the five-minute backups thin out. Without `schedule`, a change starts a rolling restart.
     #[serde(default)]
     pub retention: BackupRetention,
-    /// How long after its scheduled time a backup may still be missing before the condition `BackupHealthy` becomes False.
+    /// How long after its scheduled time a backup may still be running or missing before the condition `BackupHealthy` becomes False.
     #[serde(default = "six_hours")]
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
         "rule": "self.matches('^([0-9]{1,5}(m|h|d))+$')",
@@ -189,9 +189,14 @@ pub struct Bootstrap {
     /// A Secret with the keys that decrypt the backup. The default is `backup.encryptionKeysSecretRef`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption_keys_secret_ref: Option<SecretKey>,
-    /// The ID of the backup, or `latest`.
+    /// The ID of the backup, `latest`, or a time such as `2027-01-08T14:05:00Z` for the newest backup that began by then.
     #[serde(default = "latest")]
-    #[schemars(regex(pattern = r"^[A-Za-z0-9-]+$"), length(max = 64))]
+    #[schemars(
+        regex(
+            pattern = r"^([A-Za-z0-9-]+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]+)?(Z|[-+][0-9]{2}:[0-9]{2}))$"
+        ),
+        length(max = 64)
+    )]
     pub backup: String,
     /// Starts an empty cluster if `source` holds no backup, so that one spec serves the first install and a disaster. An unreachable source never counts as empty, and the mode `Copy` always needs a backup.
     #[serde(default)]
@@ -205,6 +210,13 @@ pub struct Bootstrap {
     /// With `false`, the restore undoes the revocations, bans and deletions since the backup. It needs chatd 0.1.7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_removals: Option<bool>,
+}
+
+impl Bootstrap {
+    /// No ID has a colon.
+    pub(crate) fn names_time(&self) -> bool {
+        self.backup.contains(':')
+    }
 }
 
 /// The value of `bootstrap.backup` that names the newest backup.
@@ -251,7 +263,7 @@ pub struct RestoreStatus {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupStatus {
-    /// The newest complete backup.
+    /// The newest complete backup. It is absent if the destination lacks it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_success: Option<CompletedBackup>,
     /// The newest failure. It is absent once a later backup has succeeded.
@@ -263,10 +275,13 @@ pub struct BackupStatus {
     /// The ID of the backup that is being created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running: Option<String>,
-    /// The last value of `spec.backup.requestedAt` whose backup has ended, with success or not, or that `DestinationInUse` has kept from starting.
+    /// The last value of `spec.backup.requestedAt` whose backup has ended, with success or not, or that `BackupHealthy` has refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_at: Option<String>,
-    /// The next time of the schedule.
+    /// The number of the job after which the operator has last listed the backups for the ChatBackups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listed_after_job: Option<i64>,
+    /// The next time of `spec.backup.schedule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_scheduled_at: Option<Time>,
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use kube::CustomResourceExt as _;
 use serde_json::Value;
 
-use super::spec::ChatCluster;
+use super::{chat_backup::ChatBackup, spec::ChatCluster};
 
 /// Fields with a standard Kubernetes type. The Kubernetes reference describes their contents.
 const STANDARD_TYPES: &[&str] = &[
@@ -16,6 +16,7 @@ const STANDARD_TYPES: &[&str] = &[
     "conditions",
 ];
 
+const HEAD: &str = "| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n";
 const INTRODUCTION: &str = "# ChatCluster reference
 
 This page is generated from `operator/src/crd` by `cargo xtask generate`.
@@ -34,9 +35,19 @@ pub fn reference() -> String {
     let mut rules = String::new();
     list_rules(root, &mut rules);
     for (title, name) in [("Spec", "spec"), ("Status", "status")] {
-        let head = "| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n";
-        write!(page, "\n## {title}\n\n{head}").expect("a String grows");
+        write!(page, "\n## {title}\n\n{HEAD}").expect("a String grows");
         list_fields("", &root["properties"][name], &mut page, &mut rules);
+    }
+    let definition = serde_json::to_value(ChatBackup::crd()).expect("a CRD is JSON");
+    let root = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    write!(page, "\n## ChatBackup\n\n{HEAD}").expect("a String grows");
+    for name in ["spec", "status"] {
+        list_fields(
+            &format!("{name}."),
+            &root["properties"][name],
+            &mut page,
+            &mut rules,
+        );
     }
     page + "\n## Validation\n\nThe API server rejects a resource with these messages.\n\n" + &rules
 }

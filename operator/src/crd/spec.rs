@@ -29,10 +29,12 @@ use super::{
     scale(spec_replicas_path = ".spec.replicas", status_replicas_path = ".status.replicas", label_selector_path = ".status.selector"),
     doc = "A chat service: a cluster of chatd nodes with their volumes, Services and certificates.",
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Problem", type_ = "string", json_path = ".status.problem"),
+    printcolumn(name = "Last backup", type_ = "date", json_path = ".status.backup.lastSuccess.startedAt"),
     printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.currentVersion"),
     printcolumn(name = "Shards", type_ = "integer", json_path = ".status.shardCount"),
-    printcolumn(name = "Under-replicated", type_ = "integer", json_path = ".status.shards.underReplicated"),
+    printcolumn(name = "Under-replicated", type_ = "integer", json_path = ".status.shards.underReplicated", priority = "1"),
     printcolumn(name = "Operation", type_ = "string", json_path = ".status.conditions[?(@.type==\"Progressing\")].reason"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.conditions[?(@.type==\"Progressing\")].message", priority = "1"),
@@ -99,7 +101,7 @@ pub struct ChatClusterSpec {
     /// Turns on the upload of images, files and voice messages. A change starts a rolling restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub media: Option<Media>,
-    /// Turns on online backups, on a schedule or on request.
+    /// Turns on online backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
     /// Restores a backup instead of starting empty. It restores nothing over volumes that hold data, so it can stay in the spec.
@@ -255,13 +257,22 @@ pub struct Retention {
 }
 
 /// What happens to volumes that are no longer used.
-#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Reclaim {
     /// `Retain` keeps the claims, the certificate authorities and the signing key when the ChatCluster is deleted, and a new ChatCluster of the same name adopts them. `Delete` deletes them with all messages, once you have run the command in the condition `FieldsIgnored`.
     pub on_delete: ReclaimPolicy,
-    /// `Retain` keeps the claim of a pod that a scale-in has emptied and removed, until a scale-out needs its name. `Delete` deletes it after the removal. A new pod never starts on such a claim.
+    /// `Delete` deletes the claim of a pod that a scale-in has removed. `Retain` keeps it until a scale-out needs its name. It still holds messages, so no erasure completes meanwhile.
     pub on_scale_in: ReclaimPolicy,
+}
+
+impl Default for Reclaim {
+    fn default() -> Self {
+        Self {
+            on_delete: ReclaimPolicy::Retain,
+            on_scale_in: ReclaimPolicy::Delete,
+        }
+    }
 }
 
 /// Whether a volume outlives its use.

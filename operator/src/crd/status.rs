@@ -16,6 +16,12 @@ pub struct ChatClusterStatus {
     /// The generation of the spec that this status describes, or -1 until the operator has seen the resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// The newest generation that has passed all checks. Nothing of a later one applies yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_generation: Option<i64>,
+    /// The reason of the worst condition. It is absent if none needs attention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
     /// The identifier that the cluster received at bootstrap. The operator never bootstraps again while it is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
@@ -74,7 +80,7 @@ pub struct ChatClusterStatus {
     /// The backup that the cluster was restored from. It is absent unless chatd 0.1.6 or later has restored one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreStatus>,
-    /// The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused`, `TooFewShards` and `BucketsShared` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, `RestoreReady` for an owner that also has `spec.bootstrap`, and `MediaHealthy` with `spec.media`.
+    /// The conditions. The manual's page on troubleshooting explains each of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

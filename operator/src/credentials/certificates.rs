@@ -37,10 +37,10 @@ pub(super) struct Request {
 }
 
 /// The parts of a certificate that decide its renewal.
-struct Parsed {
+pub(super) struct Parsed {
     subject: String,
-    issuer: String,
-    names: Vec<String>,
+    pub(super) issuer: String,
+    pub(super) names: Vec<String>,
     not_before: Timestamp,
     not_after: Timestamp,
     public_key: Vec<u8>,
@@ -82,6 +82,11 @@ fn load(data: &SecretData, certificate: &str, key: &str) -> Option<(Parsed, KeyP
     let parsed = parse(data.get(certificate)?)?;
     let key = KeyPair::from_pem(data.get(key)?).ok()?;
     (parsed.public_key == key.public_key_raw()).then_some((parsed, key))
+}
+
+/// The certificate of a TLS Secret, if a node can load it.
+pub(super) fn in_use(data: &SecretData) -> Option<Parsed> {
+    Some(load(data, "tls.crt", "tls.key")?.0)
 }
 
 fn params(

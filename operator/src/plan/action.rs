@@ -1,6 +1,6 @@
 //! The result of planning: actions to carry out, and the progress to report.
 
-use chat_admin::{BackupRequest, BootstrapRequest};
+use chat_admin::{BackupRequest, BootstrapRequest, RemovedDisks};
 use k8s_openapi::{
     api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
@@ -47,6 +47,7 @@ pub(crate) enum Action {
     /// Applies `spec.retention` through this member.
     SetRetention(usize),
     StartBackup(BackupRequest),
+    SetRemovedDisks(RemovedDisks),
     /// Declares that the cluster replaces the one that it was restored from.
     Promote,
     Bootstrap(BootstrapRequest),
@@ -55,6 +56,28 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    /// Whether no other action depends on it, so that its failure holds up none.
+    pub(crate) const fn is_independent(&self) -> bool {
+        matches!(
+            self,
+            Self::StartBackup(_)
+                | Self::SetRemovedDisks(_)
+                | Self::Promote
+                | Self::Create(Object {
+                    kind: Kind::ChatBackup,
+                    ..
+                })
+                | Self::Patch {
+                    kind: Kind::ChatBackup,
+                    ..
+                }
+                | Self::Delete {
+                    kind: Kind::ChatBackup,
+                    ..
+                }
+        )
+    }
+
     /// `None` if the object is already being deleted.
     pub(super) fn delete(kind: Kind, metadata: &ObjectMeta) -> Option<Self> {
         let name = metadata

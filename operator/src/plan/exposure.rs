@@ -1,10 +1,10 @@
-//! What waits while Kubernetes refuses an object through which clients reach the pods.
+//! What waits while Kubernetes refuses an object through which clients reach the pods, or while pods accept plain connections.
 
 use super::action::Action;
 use crate::{
-    build::pods,
+    build::config,
     cluster::Cluster,
-    object::{Kind, REVISION},
+    object::{CONFIG, Kind, Object, annotation},
     observed::Observed,
 };
 
@@ -16,6 +16,28 @@ pub(super) const OPTIONAL_KINDS: [Kind; 5] = [
     Kind::NetworkPolicy,
     Kind::Certificate,
 ];
+
+/// Whether the client Service is to become public, although a pod still accepts WebSocket without TLS from a proxy.
+pub(super) fn waits_for_tls(cluster: &Cluster, observed: &Observed, wanted: &[Object]) -> bool {
+    let wanted = wanted
+        .iter()
+        .find(|it| it.kind == Kind::Service && it.name == cluster.name);
+    let live = observed.get(Kind::Service, &cluster.name);
+    let opens = wanted.is_some_and(|it| it.manifest["spec"]["type"] != "ClusterIP")
+        && live.is_none_or(|it| it.data["spec"]["type"] == "ClusterIP");
+    let current = config::config_map(cluster);
+    if !opens || config::allows_plain(&current.manifest) {
+        return false;
+    }
+    let of_pods = observed
+        .node_pods()
+        .filter_map(|it| annotation(&it.metadata, CONFIG));
+    let mut names = of_pods.chain(observed.template_annotation(cluster, CONFIG));
+    names.any(|name| {
+        let map = observed.get(Kind::ConfigMap, name);
+        name != current.name && map.is_none_or(|it| config::allows_plain(&it.data))
+    })
+}
 
 impl Action {
     /// Whether it applies such an object. The nodes need none, so its refusal ends no reconciliation.
@@ -36,6 +58,6 @@ impl Action {
 
     pub(crate) fn changes_template(&self, cluster: &Cluster, observed: &Observed) -> bool {
         matches!(self, Self::Apply(it) if it.kind == Kind::StatefulSet)
-            && observed.template_annotation(cluster, REVISION) != Some(&pods::revision(cluster))
+            && !observed.has_current_template(cluster)
     }
 }

@@ -38,6 +38,7 @@ impl Case {
             status: from_value(json!({"clusterId": "c"})).unwrap(),
             default_image: "chatd:1".into(),
             shards: 1,
+            has_earlier_template: false,
             operator_namespace: "chat-system".into(),
         };
         let voters: Vec<_> = (0..3).map(|it| format!("n{it}")).collect();

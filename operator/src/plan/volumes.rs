@@ -76,6 +76,7 @@ fn annotations(
     {
         annotations.push((BACKUP_RETENTION, Some(json!(backup.retention).to_string())));
     }
+    annotations.extend(crate::locations::records(cluster, observed));
     let status = member.and_then(|it| it.status.as_ref());
     if let Some(status) = status.filter(|it| it.cluster.is_some()) {
         annotations.push((CLUSTER_ID, status.cluster.clone()));

@@ -1,10 +1,10 @@
-//! Compares `spec.bootstrap` with `spec.backup`, because no node tries it before a disaster.
+//! Compares `spec.bootstrap` with `spec.backup` and with what its destination holds, because no node tries it before a disaster.
 
 use super::{OWNER, recorded_role};
 use crate::{
-    backup::destination_in_use,
+    backup::{destination_in_use, destination_verdict},
     cluster::Cluster,
-    crd::{Backup, Bootstrap, LATEST, RestoreMode},
+    crd::{Backup, Bootstrap, Bucket, LATEST, RestoreMode},
     observed::Observed,
     validate::{Finding, Verdict},
 };
@@ -18,8 +18,12 @@ pub(crate) fn verdict(cluster: &Cluster, observed: &Observed) -> Option<Verdict>
     }
     let problem = mismatch(bootstrap, backup).or_else(|| obstacle(cluster, observed, bootstrap));
     let Some(problem) = problem else {
-        let message = "spec.bootstrap names the newest backup in spec.backup.destination.";
-        return Some((Some(true), Finding::new("BootstrapMatches", message)));
+        let stored = destination_verdict(cluster, observed);
+        if stored.0 == Some(true) && has_other_access(&bootstrap.source, &backup.destination) {
+            let message = "No node has tried the credentials or the CA of spec.bootstrap.source. Remove them to use those of spec.backup.destination.";
+            return Some((None, Finding::new("NotChecked", message)));
+        }
+        return Some(stored);
     };
     let message = format!(
         "After a disaster, this spec may not bring the cluster back from its newest backup: {problem}."
@@ -48,6 +52,22 @@ fn reads_elsewhere(bootstrap: &Bootstrap, backup: &Backup) -> bool {
         || (source.endpoint.is_some() && source.endpoint != destination.endpoint)
 }
 
+fn has_other_access(source: &Bucket, destination: &Bucket) -> bool {
+    fn differs<T: PartialEq>(own: Option<&T>, default: Option<&T>) -> bool {
+        own.is_some() && own != default
+    }
+    differs(
+        source.credentials_secret_ref.as_ref(),
+        destination.credentials_secret_ref.as_ref(),
+    ) || differs(
+        source.key_secret_ref.as_ref(),
+        destination.key_secret_ref.as_ref(),
+    ) || differs(
+        source.ca_secret_ref.as_ref(),
+        destination.ca_secret_ref.as_ref(),
+    )
+}
+
 fn mismatch(bootstrap: &Bootstrap, backup: &Backup) -> Option<&'static str> {
     let keys = bootstrap
         .encryption_keys_secret_ref
@@ -56,7 +76,7 @@ fn mismatch(bootstrap: &Bootstrap, backup: &Backup) -> Option<&'static str> {
     if reads_elsewhere(bootstrap, backup) {
         Some("spec.bootstrap.source is not the location of spec.backup.destination")
     } else if bootstrap.backup != LATEST {
-        Some("spec.bootstrap.backup is an ID instead of latest")
+        Some("spec.bootstrap.backup is an ID or a time instead of latest")
     } else if bootstrap.mode == RestoreMode::Copy {
         Some("spec.bootstrap.mode is Copy")
     } else if keys.is_some_and(|(read, written)| read != written) {

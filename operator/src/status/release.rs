@@ -22,12 +22,14 @@ const STALLED: &str = "Stalled";
 /// The time for an autoscaler to add a Kubernetes node, or for another controller to create a Secret.
 const STALLED_AFTER: SignedDuration = SignedDuration::from_mins(5);
 /// The reasons that no waiting removes.
-const PERMANENT: [&str; 8] = [
+const PERMANENT: [&str; 10] = [
     DOWNGRADE_REFUSED,
+    "EncryptionRemoved",
     "InvalidResources",
     "InvalidRetention",
     "InvalidSchedule",
     "InvalidSettings",
+    "MediaMoved",
     "RouteWithoutTls",
     "VolumeNotExpandable",
     "VolumesMismatch",

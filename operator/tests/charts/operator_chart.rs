@@ -1,8 +1,10 @@
 //! The chart chat-operator: its CRD, its permissions and its Deployment.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
-use crate::tools::{Helm, NAMESPACE, OPERATOR, Objects, crd, items, read, text, variable};
+use crate::tools::{Helm, NAMESPACE, OPERATOR, Objects, crd, items, read, text, variable, yaml};
 
 /// Every `(namespace, resource, verb)` that the bindings grant. `*` stands for all namespaces.
 fn grants(objects: &Objects) -> Vec<(&str, &str, &str)> {
@@ -33,7 +35,7 @@ fn container(objects: &Objects) -> &Value {
 }
 
 #[test]
-fn the_crd_is_the_generated_one_and_survives_an_uninstall() {
+fn the_crds_are_the_generated_ones_and_survive_an_uninstall() {
     let Some(helm) = Helm::find() else { return };
     let kind = "CustomResourceDefinition";
     let objects = helm.render(OPERATOR, &json!({}));
@@ -42,12 +44,17 @@ fn the_crd_is_the_generated_one_and_survives_an_uninstall() {
         let json = crd["spec"].to_string();
         json.replace(".0,", ",").replace(".0}", "}")
     };
-    assert!(normalized(objects.one(kind)) == normalized(&crd()));
-    let policy = |objects: &Objects| {
-        objects.one(kind)["metadata"]["annotations"]["helm.sh/resource-policy"].clone()
+    let generated = [crd(), yaml(&read("crds/chatbackups.chat.dev.yaml"))];
+    let rendered = objects.all(kind).into_iter().map(normalized);
+    assert!(rendered.collect::<BTreeSet<_>>() == generated.iter().map(normalized).collect());
+    let policies = |objects: &Objects| -> Value {
+        let all = objects.all(kind).into_iter();
+        all.map(|it| it["metadata"]["annotations"]["helm.sh/resource-policy"].clone())
+            .collect()
     };
-    assert_eq!(policy(&objects), "keep");
-    assert!(policy(&helm.render(OPERATOR, &json!({"crds": {"keep": false}}))).is_null());
+    assert_eq!(policies(&objects), json!(["keep", "keep"]));
+    let dropped = helm.render(OPERATOR, &json!({"crds": {"keep": false}}));
+    assert_eq!(policies(&dropped), json!([null, null]));
     let without = helm.render(OPERATOR, &json!({"crds": {"install": false}}));
     assert!(without.all(kind).is_empty());
 }

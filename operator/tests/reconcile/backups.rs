@@ -1,6 +1,6 @@
 //! The buckets of a cluster: the backup schedule, the restore of a backup, and media files.
 
-use chat_admin::{BackupJobState, BackupVerification};
+use chat_admin::BackupVerification;
 use serde_json::{Value, json};
 
 use crate::{
@@ -34,21 +34,15 @@ async fn daily(fields: Value) -> Rig {
     with_keys(json!({"backup": backup})).await
 }
 
-async fn end_backup(rig: &mut Rig, error: Option<&str>) {
-    {
-        let mut world = rig.world();
-        let mut job = world.backups.job.take().expect("a backup has started");
-        job.ended_ms = Some(rig.now.as_millisecond().unsigned_abs());
-        job.error = error.map(str::to_owned);
-        job.state = BackupJobState::Failed;
-        if error.is_none() {
-            job.state = BackupJobState::Succeeded;
-            world.backups.last_success = Some(job.clone());
-        }
-        world.backups.last_attempt = Some(job.clone());
-        world.backups.job = Some(job);
-    }
+pub(crate) async fn end_backup(rig: &mut Rig, error: Option<&str>) {
+    rig.world().end_backup(error);
     rig.settle().await;
+}
+
+/// The nodes take a backup by themselves.
+pub(crate) async fn automatic_backup(rig: &mut Rig) {
+    rig.world().begin_backup("");
+    end_backup(rig, None).await;
 }
 
 fn labels(rig: &Rig) -> Vec<String> {
@@ -154,7 +148,8 @@ async fn a_request_starts_one_backup_wherever_the_operator_stops() {
 #[tokio::test]
 async fn the_first_backup_waits_until_every_pod_has_the_destination() {
     let mut rig = with_keys(json!({})).await;
-    assert_eq!(rig.condition("BackupHealthy"), " ");
+    assert_eq!(rig.condition("BackupHealthy"), "False NoBackups");
+    assert_eq!(rig.status()["problem"], "NoBackups");
     let plain = config(&rig);
     let backup = json!({"destination": bucket("backups"), "schedule": "@daily"});
     rig.set(&json!({"backup": backup}));
@@ -164,14 +159,16 @@ async fn the_first_backup_waits_until_every_pod_has_the_destination() {
     rig.settle().await;
     assert_eq!((labels(&rig).len(), rig.restarts().len()), (1, 3));
     assert_eq!(config(&rig)["backup"]["url"], "s3://chat/backups");
+    end_backup(&mut rig, None).await;
+    assert!(rig.status()["problem"].is_null());
     rig.change(json!({"backup": null})).await;
     assert_eq!(config(&rig), plain);
-    assert_eq!(rig.condition("BackupHealthy"), " ");
+    assert_eq!(rig.condition("BackupHealthy"), "False BackupsRemoved");
     assert!(rig.status()["backup"].is_null());
 }
 
 #[tokio::test]
-async fn a_bad_schedule_is_named_and_blocks_nothing_else() {
+async fn a_bad_schedule_is_named_and_nothing_of_its_spec_applies() {
     let mut rig = daily(json!({"schedule": null})).await;
     for schedule in ["daily", "", "0 0 2 * * *", "0 25 * * *", "0 0 31 2 *"] {
         rig.change(json!({"backup": {"schedule": schedule}})).await;
@@ -179,9 +176,8 @@ async fn a_bad_schedule_is_named_and_blocks_nothing_else() {
         assert_eq!(rig.condition("BackupHealthy"), "False InvalidSchedule");
     }
     assert!(labels(&rig).is_empty());
-    rig.change(json!({"backup": {"requestedAt": "now"}, "version": "2"}))
-        .await;
-    assert_eq!((labels(&rig).len(), rig.restarts().len()), (1, 3));
+    rig.change(json!({"version": "2"})).await;
+    assert_eq!(rig.images(), ["chatd:1"; 3]);
 }
 
 #[tokio::test]

@@ -129,7 +129,7 @@ async fn a_resource_of_another_shape_neither_uses_nor_deletes_retained_volumes()
 }
 
 #[tokio::test]
-async fn a_volume_that_cannot_grow_is_reported_and_blocks_nothing() {
+async fn a_volume_that_cannot_grow_is_reported_and_nothing_of_its_spec_applies() {
     let mut rig = Rig::running().await;
     rig.world().patch(
         &key("storageclasses", "", "standard"),
@@ -143,7 +143,7 @@ async fn a_volume_that_cannot_grow_is_reported_and_blocks_nothing() {
         "allowVolumeExpansion",
     );
     assert_eq!(rig.status()["storageSize"], "10Gi");
-    assert_eq!(rig.images(), ["chatd:2"; 3]);
+    assert_eq!(rig.images(), ["chatd:1"; 3]);
 }
 
 #[tokio::test]

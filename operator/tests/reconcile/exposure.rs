@@ -1,10 +1,11 @@
 //! Load balancers, IP families and the route of the Gateway API.
 
+use chat_admin::ClusterRole;
 use serde_json::{Value, json};
 
 use crate::{
     apps::config,
-    fake::api::policy_managed_by,
+    fake::{World, api::policy_managed_by},
     rig::{Rig, named},
 };
 
@@ -217,4 +218,63 @@ async fn a_removed_ip_family_policy_is_reset_unless_a_person_has_set_it() {
     rig.patch("services", "chat", &patch);
     rig.settle().await;
     assert_eq!(policies(&rig), ["PreferDualStack", "SingleStack"]);
+}
+
+#[tokio::test]
+async fn a_refused_spec_opens_no_port_and_a_valid_one_only_after_the_last_plain_pod() {
+    let ingress = json!({"ingress": {"host": "chat.example.com"}});
+    let mut rig = Rig::with(json!({"listeners": ingress, "retention": {"age": "30d"}})).await;
+    let state = |rig: &Rig| {
+        let kind = rig.get("services", "chat")["spec"]["type"].take();
+        let retention = rig.world().retention.to_string();
+        json!([kind, rig.names("ingresses"), retention])
+    };
+    let before = state(&rig);
+    let listeners = json!({"ingress": null, "service": {"type": "LoadBalancer"}});
+    let settings = json!({"edge": {"no_such_setting": 1}});
+    rig.change(json!({"listeners": listeners, "retention": null, "settings": settings}))
+        .await;
+    assert_eq!(rig.condition("SpecValid"), "False InvalidSettings");
+    assert_eq!(state(&rig), before);
+
+    rig.set(&json!({"settings": null}));
+    rig.settle_unless(|it| it.restarts().len() == 3).await;
+    assert_eq!(state(&rig)[0], "ClusterIP");
+    rig.settle().await;
+    assert_eq!(state(&rig), json!(["LoadBalancer", [], "off"]));
+}
+
+#[tokio::test]
+async fn a_copy_gets_no_public_address_until_it_has_replaced_its_source() {
+    let public = json!({"type": "LoadBalancer", "annotations": {"external-dns.alpha.kubernetes.io/hostname": "chat.example.com"}});
+    let mut service = public.clone();
+    service["mode"] = "Split".into();
+    let mut rig = Rig::new(World::new());
+    rig.world().backup_report.role = ClusterRole::Copy;
+    rig.set(&json!({
+        "bootstrap": {"source": {"url": "s3://chat/backups"}},
+        "listeners": {"service": service, "ingress": {"host": "chat.example.com"}},
+        "serverApi": {"enabled": true, "service": public},
+    }));
+    let is_public = |rig: &Rig| {
+        let objects = json!(rig.world().all("services")).to_string();
+        let admits_all = rig.get("networkpolicies", "chat")["spec"]["ingress"][3]["from"].is_null();
+        [
+            objects.contains("LoadBalancer"),
+            objects.contains("example.com"),
+            !rig.names("ingresses").is_empty(),
+            admits_all,
+        ]
+    };
+    assert!(
+        rig.settle_unless(|it| is_public(it)[..3].contains(&true))
+            .await
+    );
+    assert_eq!(is_public(&rig), [false; 4]);
+    rig.change(json!({"bootstrap": {"mode": "Replacement"}}))
+        .await;
+    assert_eq!(is_public(&rig), [false; 4]);
+    rig.world().backup_report.role = ClusterRole::Owner;
+    rig.settle().await;
+    assert_eq!(is_public(&rig), [true; 4]);
 }

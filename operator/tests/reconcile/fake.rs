@@ -5,6 +5,10 @@
 mod admission;
 #[path = "fake/api.rs"]
 pub(crate) mod api;
+#[path = "fake/buckets.rs"]
+pub(crate) mod buckets;
+#[path = "fake/certificates.rs"]
+pub(crate) mod certificates;
 #[path = "fake/chatd.rs"]
 pub(crate) mod chatd;
 #[path = "fake/controllers.rs"]
@@ -69,6 +73,13 @@ pub(crate) struct World {
     pub(crate) lacks_segments: bool,
     /// The list of the backups in the destination, unless that is empty.
     pub(crate) destination: Option<Result<chat_admin::Backups, String>>,
+    /// The backups by the URL of their destination, oldest first.
+    pub(crate) buckets: BTreeMap<String, Vec<buckets::Stored>>,
+    /// The nodes run 0.1.6, which neither looks at its destination nor knows of removed disks.
+    pub(crate) runs_previous_release: bool,
+    pub(crate) removed_disks: Vec<String>,
+    /// When the certificate expires that the nodes have last loaded, by the name of its Secret.
+    pub(crate) served_until: BTreeMap<Key, Timestamp>,
     /// The nodes cannot apply retention limits, as before an upgrade is finalized.
     pub(crate) lacks_retention: bool,
     /// The newest backup jobs of the cluster.

@@ -37,6 +37,11 @@ fn the_generated_files_are_current() {
             "charts/chat-operator/files/chatclusters.chat.dev.yaml",
             crd::definition(),
         ),
+        ("crds/chatbackups.chat.dev.yaml", crd::backup_definition()),
+        (
+            "charts/chat-operator/files/chatbackups.chat.dev.yaml",
+            crd::backup_definition(),
+        ),
         ("docs/reference/crd.md", crd::reference()),
     ] {
         assert!(

@@ -42,8 +42,16 @@ async fn kept_volumes_are_adopted_and_no_pod_is_told_to_restore_over_them() {
 #[tokio::test]
 async fn a_cluster_that_an_earlier_operator_restored_keeps_its_revision() {
     let mut spec = bootstrap(json!({}));
-    spec["backup"] = json!({"destination": bucket("backups")});
-    let rig = with_keys(spec).await;
+    spec["backup"] = json!({"destination": bucket("backups"), "schedule": "@daily"});
+    let mut rig = with_keys(spec).await;
+    // Without a schedule, that operator builds the same template, apart from this variable.
+    let mut set = rig.get("statefulsets", "chat");
+    let variables = set["spec"]["template"]["spec"]["containers"][0]["env"].as_array_mut();
+    variables
+        .unwrap()
+        .retain(|it| it["name"] != "CHATD_BACKUP_INTERVAL_S");
+    rig.put("statefulsets", "chat", set);
+    rig.change(json!({"backup": {"schedule": null}})).await;
     let pod = rig.get("pods", "chat-0");
     let hashes =
         ["chat.dev/revision", "chat.dev/config"].map(|it| &pod["metadata"]["annotations"][it]);
@@ -364,6 +372,7 @@ async fn the_source_stays_until_the_last_node_has_finished_whichever_operator_be
 async fn a_bootstrap_that_would_miss_the_newest_backup_is_reported() {
     let mut rig =
         with_keys(json!({"version": "0.1.5", "backup": {"destination": bucket("backups")}})).await;
+    crate::backups::automatic_backup(&mut rig).await;
     for (mistake, message) in [
         (json!({"source": bucket("bakcups")}), "location"),
         (
@@ -375,12 +384,13 @@ async fn a_bootstrap_that_would_miss_the_newest_backup_is_reported() {
             "Secret",
         ),
         (json!({"backup": "b7"}), "an ID"),
+        (json!({"backup": "2027-01-08T14:05:00Z"}), "a time"),
         (json!({"mode": "Copy"}), "is Copy"),
         (json!({"optional": true}), "0.1.6"),
     ] {
         rig.set(&json!({"bootstrap": null}));
         rig.change(bootstrap(json!({}))).await;
-        assert_eq!(rig.condition("RestoreReady"), "True BootstrapMatches");
+        assert_eq!(rig.condition("RestoreReady"), "True BackupReadable");
         rig.change(json!({"bootstrap": mistake})).await;
         rig.assert_condition("RestoreReady", "False BootstrapMismatch", message);
     }

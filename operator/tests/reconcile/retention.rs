@@ -92,13 +92,13 @@ async fn a_new_cluster_gets_its_limits_and_a_change_by_hand_is_reverted_unless_p
 }
 
 #[tokio::test]
-async fn a_bad_value_keeps_the_limits_and_blocks_nothing_else() {
+async fn a_bad_value_keeps_the_limits_and_nothing_of_its_spec_applies() {
     let mut rig = Rig::with(json!({"retention": {"age": "7d"}})).await;
     rig.change(json!({"retention": {"age": "1d", "size": "1Mi"}, "version": "2"}))
         .await;
     rig.assert_condition("SpecValid", "False InvalidRetention", "minimum of 16.0 MiB");
     assert_eq!(limits(&rig), "age 7d");
-    assert_eq!(rig.restarts().len(), 3);
+    assert!(rig.restarts().is_empty());
 }
 
 #[tokio::test]

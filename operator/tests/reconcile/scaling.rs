@@ -39,7 +39,7 @@ async fn three_pods_become_five_and_three_again_without_a_restart() {
     assert_settled(&rig, &[65; 3]);
     assert!(rig.has_event("Decommissioning", "chat-4, chat-3"));
     assert!(rig.has_event("MemberRemoved", "chat-4"));
-    assert_eq!(rig.names("persistentvolumeclaims").len(), 5);
+    assert_eq!(rig.names("persistentvolumeclaims").len(), 3);
     assert!(rig.restarts().is_empty());
 }
 

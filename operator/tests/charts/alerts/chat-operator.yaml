@@ -32,6 +32,7 @@ tests:
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="MediaHealthy"}', values: 0+0x30}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="ForeignBackups"}', values: 1+0x70}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="RestoreReady"}', values: 0+0x70}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="DataLeftBehind"}', values: 1+0x1450}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="Copy"}', values: 0+0x70}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="rehearsal",type="Copy"}', values: 1+0x70}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="rehearsal",type="BackupHealthy"}', values: 0+0x70}
@@ -60,3 +61,7 @@ tests:
         eval_time: 65m
         exp_samples:
           - {labels: '{alertname="ChatClusterBackupUnhealthy",cluster="chat"}', value: 1}
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing",alertname="ChatClusterDataLeftBehind"})
+        eval_time: 1445m
+        exp_samples:
+          - {labels: '{alertname="ChatClusterDataLeftBehind",cluster="chat"}', value: 1}

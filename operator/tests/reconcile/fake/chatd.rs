@@ -1,10 +1,10 @@
 //! A model of chatd's admin API. A node's ID is the UID of its claim.
 
 use chat_admin::{
-    BackupJob, BackupJobState, BackupReport, BackupRequest, Backups, BootstrapRequest, CanStop,
-    ClusterNode, ClusterRole, Health, Overview, Phase, Placement, RaftGroup, Refusals, Replica,
-    ReplicaState, RetentionChange, RetentionOutcome, RetentionRequest, RetentionStatus,
-    ShardPlacement, SplitStatus, Status,
+    BackupReport, BackupRequest, Backups, BootstrapRequest, CanStop, ClusterNode, ClusterRole,
+    Health, Overview, Phase, Placement, RaftGroup, Refusals, RemovedDisks, Replica, ReplicaState,
+    RetentionChange, RetentionOutcome, RetentionRequest, RetentionStatus, ShardPlacement,
+    SplitStatus, Status,
 };
 use chat_operator::nodes::{MembershipChange, Nodes, Refusal, Reply, Target};
 use serde_json::Value;
@@ -308,11 +308,15 @@ impl Fake {
 impl Nodes for Fake {
     fn refusals<'a>(&'a self, node: &'a Target) -> Reply<'a, Refusals> {
         self.ask(node, None, |world, process| {
-            world
+            let mut answer = world
                 .refusals
                 .get(&process.pod.2)
                 .cloned()
-                .unwrap_or_default()
+                .unwrap_or_default();
+            answer
+                .certificates
+                .extend(world.served_certificate(&process.pod));
+            answer
         })
     }
 
@@ -415,15 +419,21 @@ impl Nodes for Fake {
     }
 
     fn backups<'a>(&'a self, node: &'a Target) -> Reply<'a, Backups> {
-        let answer = self.ask(node, None, |world, _| world.destination.clone());
-        Box::pin(async { answer.await?.unwrap_or_else(|| Ok(Backups::default())) })
+        let answer = self.ask(node, None, |world, process| {
+            world.list_backups(&process.pod)
+        });
+        Box::pin(async { answer.await? })
     }
 
     fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport> {
-        self.ask(node, None, |world, _| {
-            let mut report = world.backup_report.clone();
-            report.status = world.backups.clone();
-            report
+        self.ask(node, None, |world, process| {
+            world.backup_report(&process.pod)
+        })
+    }
+
+    fn set_removed_disks<'a>(&'a self, node: &'a Target, disks: &'a RemovedDisks) -> Reply<'a, ()> {
+        self.ask(node, Some("removed disks"), |world, _| {
+            world.removed_disks.clone_from(&disks.disks)
         })
     }
 
@@ -436,16 +446,7 @@ impl Nodes for Fake {
     fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()> {
         self.ask(node, Some("backup"), |world, _| {
             world.backup_requests.push(request.clone());
-            let number = world.backup_requests.len() as u64;
-            world.backups.job = Some(BackupJob {
-                number,
-                backup: format!("b{number}"),
-                label: request.label.clone(),
-                state: BackupJobState::Running,
-                started_ms: world.now.as_millisecond().unsigned_abs(),
-                ..BackupJob::default()
-            });
-            world.backups.last_attempt = world.backups.job.clone();
+            world.begin_backup(&request.label);
         })
     }
 

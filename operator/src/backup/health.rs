@@ -1,0 +1,95 @@
+//! The condition `BackupHealthy`.
+
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+
+use super::{Schedule, blocker, destination, destination_in_use, problem, seconds, status};
+use crate::{
+    cluster::Cluster,
+    crd::Backup,
+    object::BACKUP_RETENTION,
+    observed::Observed,
+    validate::{Finding, Verdict},
+};
+
+/// How late the nodes may begin a backup of their own schedule.
+const AUTOMATIC_OVERDUE_AFTER: SignedDuration = SignedDuration::from_mins(15);
+
+pub(crate) fn verdict(cluster: &Cluster, observed: &Observed) -> Verdict {
+    let (Some(spec), Some(status)) = (&cluster.spec.backup, status(cluster, observed)) else {
+        return (Some(false), without_backups(observed));
+    };
+    if let Some(problem) = problem(cluster) {
+        return (Some(false), problem);
+    }
+    if let Some(cause) = observed
+        .backups
+        .as_ref()
+        .and_then(|it| it.read_only.as_ref())
+    {
+        let message = format!(
+            "The cluster takes no backups in spec.backup.destination: {}.",
+            cause.trim_end_matches('.')
+        );
+        return (Some(false), Finding::new("DestinationReadOnly", message));
+    }
+    let failure = (status.last_failure)
+        .map(|it| format!("The backup of {} failed: {}", it.started_at.0, it.message));
+    if let Some(mut finding) = destination_in_use(observed) {
+        finding.message.extend(failure.map(|it| format!(" {it}")));
+        return (Some(false), finding);
+    }
+    if let Some(message) = failure {
+        return (Some(false), Finding::new("BackupFailed", message));
+    }
+    let stored = destination::verdict(cluster, observed);
+    if stored.0 != Some(true) {
+        return stored;
+    }
+    let Some(success) = status.last_success else {
+        return (
+            None,
+            Finding::new("NoBackupYet", "No backup has completed yet."),
+        );
+    };
+    let (id, started) = (success.id, success.started_at.0);
+    let newest = format!("The newest backup is {id}, from {started}.");
+    match missed(spec, observed, started, status.running.is_some()) {
+        Some(time) => {
+            let cause = blocker(cluster, observed).map_or_default(|it| it.message);
+            let message = format!("The backup of {time} is overdue. {newest} {cause}");
+            (Some(false), Finding::new("BackupOverdue", message))
+        }
+        None => (Some(true), Finding::new("BackupSucceeded", newest)),
+    }
+}
+
+fn without_backups(observed: &Observed) -> Finding {
+    if observed.recorded(BACKUP_RETENTION).is_some() {
+        let message = "The cluster has had backups, but takes none now. Put spec.backup back.";
+        Finding::new("BackupsRemoved", message)
+    } else {
+        let message = "The cluster has no backups. Set spec.backup.destination.";
+        Finding::new("NoBackups", message)
+    }
+}
+
+/// The time of the backup that should have followed the one that has `started`, if it is overdue.
+fn missed(
+    spec: &Backup,
+    observed: &Observed,
+    started: Timestamp,
+    is_running: bool,
+) -> Option<Timestamp> {
+    let duration = |seconds: u64| Some(SignedDuration::from_secs(seconds.try_into().ok()?));
+    let mut allowed = duration(seconds(&spec.overdue_after)?)?;
+    let time = if let Some(schedule) = Schedule::of(spec) {
+        schedule.after(started)?
+    } else {
+        let interval_s = observed.backups.as_ref()?.interval_s;
+        if interval_s > 0 && !is_running {
+            allowed = allowed.min(AUTOMATIC_OVERDUE_AFTER);
+        }
+        started.checked_add(duration(interval_s)?).ok()?
+    };
+    (observed.now.duration_since(time) > allowed).then_some(time)
+}

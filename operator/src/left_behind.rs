@@ -1,0 +1,66 @@
+//! Reports the data outside the nodes that erasures cannot reach, and tells the nodes of the claims among it. It does no I/O.
+
+use chat_admin::RemovedDisks;
+use kube::ResourceExt as _;
+
+use crate::{
+    cluster::Cluster,
+    crd::ReclaimPolicy,
+    observed::Observed,
+    plan::{Operation, Step},
+    validate::{Finding, Verdict},
+};
+
+/// The claims of removed nodes, and of those that are leaving. Their logs keep messages after their shards have moved.
+fn claims(cluster: &Cluster, observed: &Observed) -> Vec<String> {
+    let is_left = |name: &String| {
+        let pod = cluster.claim_ordinal(name).map(|it| cluster.pod_name(it));
+        pod.is_some_and(|pod| {
+            observed.holds_removed_node(&pod) || observed.node_at(&pod).is_some_and(|it| it.leaving)
+        })
+    };
+    let names = observed.claims.iter().map(|it| it.name_any());
+    names.filter(is_left).collect()
+}
+
+/// The list that the nodes should have, if they have another.
+pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<RemovedDisks> {
+    observed.placement.as_ref()?;
+    let known = observed.backups.as_ref()?.removed_disks.as_ref()?;
+    let mut wanted = RemovedDisks::default();
+    wanted.disks = claims(cluster, observed);
+    (wanted.disks != *known).then_some(wanted)
+}
+
+/// The condition `DataLeftBehind`, or `None` while that is unknown or the operator is about to delete the claims.
+pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, step: &Step) -> Option<Verdict> {
+    let report = observed.backups.as_ref()?;
+    let deletes = cluster.spec.storage.reclaim.on_scale_in == ReclaimPolicy::Delete;
+    let is_scaling_in = step.operation == Some(Operation::ScalingIn);
+    let claims = claims(cluster, observed);
+    if observed.placement.is_none()
+        || (deletes && is_scaling_in)
+        || (claims.is_empty() && due(cluster, observed).is_some())
+    {
+        return None;
+    }
+    let mut places = report.data_left_behind.clone();
+    if !claims.is_empty() {
+        let remedy = format!(
+            "The claims {} hold messages of removed nodes. Delete them, or set spec.storage.reclaim.onScaleIn to Delete.",
+            claims.join(", ")
+        );
+        // The nodes' own sentence lacks this remedy.
+        places.retain(|it| !it.contains(&claims[0]));
+        places.insert(0, remedy);
+    }
+    let finding = if places.is_empty() {
+        Finding::new(
+            "NothingLeft",
+            "The cluster knows of no data that its erasures cannot reach.",
+        )
+    } else {
+        Finding::new("ErasuresWait", places.join(" "))
+    };
+    Some((Some(!places.is_empty()), finding))
+}
