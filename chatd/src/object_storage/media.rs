@@ -17,6 +17,7 @@ pub(super) mod parts;
 mod pieces;
 mod receiving;
 mod relay;
+mod relocation;
 mod removal;
 mod requests;
 mod signature;
@@ -189,6 +190,19 @@ impl Media {
             return Err(Refusal::new(Code::NotAllowed, copy));
         }
         self.check_location().await
+    }
+
+    /// Whether shard 0 records where the files are.
+    fn has_places(&self) -> bool {
+        self.caller.check_feature(Feature::Places).is_ok()
+    }
+
+    /// Refuses to change a storage that is not known to hold the cluster's files.
+    async fn check_location(&self) -> Result<(), Refusal> {
+        if self.has_places() && self.is_on() {
+            self.location.check().await?;
+        }
+        Ok(())
     }
 
     fn owner_unknown(&self, error: anyhow::Error) -> Refusal {

@@ -61,6 +61,13 @@ pub(super) fn issuer(settings: &Settings) -> Result<Option<Arc<Issuer>>> {
     Ok(Some(Arc::new(issuer)))
 }
 
+/// Reloads the issuer's key, with which even a node without the API's listener verifies tokens.
+fn follow_signing_key(admin: &Admin) {
+    if let Some(issuer) = admin.parts.authenticator.issuer() {
+        tokio::spawn(admin.parts.watchdog.task("signing key", issuer.follow()));
+    }
+}
+
 /// The most connections of the server API. They take a thirty-second of the 1,024 file descriptors that containerd
 /// allows by default, and a sixteenth of a higher limit. Beyond the first 256, their headers must fit into the API's memory.
 pub(super) fn api_connections(settings: &Settings) -> usize {
@@ -225,10 +232,7 @@ impl Apps {
         };
         tokio::spawn(watchdog.task("erasures", eraser.clone().run()));
 
-        // A node without the API's listener verifies its tokens too.
-        if let Some(issuer) = admin.parts.authenticator.issuer() {
-            tokio::spawn(watchdog.task("signing key", issuer.follow()));
-        }
+        follow_signing_key(admin);
         let Some(listener) = self.listener else {
             return Ok(());
         };
