@@ -432,7 +432,7 @@ fn replicas_agree_on_the_removed_disks_and_the_moves_of_media() {
 
     let mut world = World::new(Scenario::by_hand(1, 3, &[]), None);
     for round in 1..=20_u8 {
-        (0..100).for_each(|_| world.turn(true, true));
+        (0..300).for_each(|_| world.turn(true, true));
         let names = Vec::from_iter((0..=round % 3).map(|it| format!("disk-{it}")));
         let mut found = MediaFound::default();
         (found.place.digest, found.leaves_files) = (round.into(), true);
