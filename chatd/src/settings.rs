@@ -7,6 +7,7 @@
 //! reported, each with its origin, and an unknown key with the most similar known one.
 
 pub mod automatic;
+pub(crate) mod backup_time;
 mod check;
 mod file;
 pub mod flags;

@@ -2,6 +2,7 @@
 //! consistency [`checker`], real server processes ([`node`]), a raw [`socket`] client, and the [`history`]
 //! of an inbox for linearizability checks.
 
+pub mod bucket;
 pub mod cgroup;
 pub mod chatter;
 pub mod checker;

@@ -1,5 +1,7 @@
 //! `chatctl backup`: creates, lists, verifies and deletes the backups in the nodes' `backup.url`.
 
+pub(super) mod destination;
+
 use std::time::Duration;
 
 use chat_admin::{
@@ -33,22 +35,26 @@ pub(crate) enum Options {
         /// A label. If the newest backup job has the same one, no new backup starts.
         #[arg(long, default_value = "")]
         label: String,
-        /// How many backups to keep, instead of the nodes' backup.keep_last. 0 keeps all, or those of the last hour if old backups thin out.
+        /// How many requested backups to keep, instead of the nodes' backup.keep_last. 0 keeps all, or those of the last hour if old backups thin out.
         #[arg(long, value_name = "COUNT")]
         keep_last: Option<u32>,
-        /// The age at which backups expire, such as 30d, instead of backup.max_age_s. 0 is no limit.
+        /// The age at which all backups expire, such as 30d, instead of backup.max_age_s. 0 is no limit.
         #[arg(long, value_name = "AGE", value_parser = seconds)]
         max_age: Option<u64>,
         #[command(flatten)]
         wait: Wait,
     },
     /// List the backups, oldest first.
-    List,
+    List {
+        /// Show only the backup that a restore to this time would choose, such as 2027-01-08T14:05:00Z.
+        #[arg(long, value_name = "TIME")]
+        at: Option<String>,
+    },
     /// Show the newest job, the last good backup and its verification, and whether the cluster is a copy.
     Status,
     /// Read a whole backup and check every checksum.
     Verify {
-        /// The backup's ID, as `list` shows it. `latest` is the newest backup of this cluster.
+        /// The backup's ID as `list` shows it, or a time as for `list --at`. `latest` is the newest backup of this cluster.
         #[arg(default_value = "latest")]
         id: String,
         #[command(flatten)]
@@ -61,7 +67,7 @@ pub(crate) enum Options {
         #[command(flatten)]
         wait: Wait,
     },
-    /// State that you have deleted the backups in earlier destinations, so that erasures can be complete.
+    /// State that you have deleted the data in earlier backup destinations, in earlier media storage and on removed disks, so that erasures can be complete.
     ForgetEarlier,
 }
 
@@ -75,14 +81,14 @@ fn seconds(text: &str) -> Result<u64, &'static str> {
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
     let admin = admin(global).await?;
     let (job, wait) = match options {
-        Options::List => return list(global, &admin).await,
+        Options::List { at } => return list(global, &admin, at.as_deref()).await,
         Options::Status => return status(global, &admin).await,
         Options::ForgetEarlier => {
             let status = admin.forget_earlier_backups().await?;
             match global.output {
                 Format::Json => output::json(&output::value(&status)?),
                 Format::Table => output::say(
-                    "backups in earlier destinations no longer delay the receipts of erasures",
+                    "earlier backup destinations, earlier media storage and removed disks no longer delay the receipts of erasures",
                 ),
             }
             return Ok(());
@@ -98,11 +104,15 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
                 keep_last,
                 max_age_s: max_age,
             };
-            (admin.create_backup(&request).await?, wait)
+            let create = async || admin.create_backup(&request).await;
+            (start(global, &admin, create).await?, wait)
         }
-        Options::Verify { id, wait } => (admin.verify_backup(&id).await?, wait),
+        Options::Verify { id, wait } => {
+            let verify = async || admin.verify_backup(&id).await;
+            (start(global, &admin, verify).await?, wait)
+        }
         Options::Delete { id, wait } => {
-            let job = admin.delete_backup(&id).await?;
+            let job = start(global, &admin, async || admin.delete_backup(&id).await).await?;
             if job.kind != BackupJobKind::Delete {
                 return show(global, &job);
             }
@@ -133,6 +143,32 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             );
             Err(Failure::new(CHECK_FAILED, text).hint(LIST_MISSING))
         }),
+    }
+}
+
+/// Starts a job, after the automatic backups that are in its way.
+async fn start(
+    global: &Global,
+    admin: &Admin,
+    request: impl AsyncFn() -> Result<BackupJob, AdminError>,
+) -> Result<BackupJob, Failure> {
+    let mut awaited = None;
+    loop {
+        let refusal = match request().await {
+            Err(error @ AdminError::Refused { status: 409, .. }) => error,
+            answer => return Ok(answer?),
+        };
+        // The automatic backup may have ended since the refusal. A second refusal has another cause.
+        let newest = admin.backup_status().await.unwrap_or_default().job;
+        let Some(job) = newest.filter(|it| it.is_automatic() && awaited != Some(it.number)) else {
+            return Err(refusal.into());
+        };
+        awaited = Some(job.number);
+        if job.state == BackupJobState::Running {
+            output::remark("waiting for the automatic backup that is running");
+        }
+        // Its outcome does not matter, and the next request notices a node that is gone.
+        drop(follow(global, admin, job).await);
     }
 }
 
@@ -219,7 +255,7 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
     if !report.other_clusters.is_empty() {
         notes.push((
             format!("backup.url holds the backups of another cluster ({}), whose data this one does not have", ids(&report.other_clusters)),
-            "if you need that data, restore it by an ID from `chatctl backup list`; otherwise give each cluster its own backup.url",
+            "if you need that data, restore it by an ID from `chatctl backup list`; otherwise give each cluster its own backup.url, because a new cluster backs up automatically beside another only after `chatctl backup create`",
         ));
     }
     notes
@@ -321,10 +357,14 @@ fn describe(job: &BackupJob) -> String {
 }
 
 async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
-    let report = admin.backup_report().await?;
+    let mut report = admin.backup_report().await?;
     if matches!(global.output, Format::Json) {
         output::json(&output::value(&report)?);
         return Ok(());
+    }
+    let problem = destination::problem(admin, &mut report).await;
+    for text in &report.data_left_behind {
+        output::say(&output::clean(text));
     }
     if let Some(text) = missing_media(&report) {
         output::say(&format!("{text}; {LIST_MISSING}"));
@@ -344,7 +384,11 @@ async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
     for (text, remedy) in ownership_notes(&report) {
         output::say(&format!("{text}: {remedy}"));
     }
-    if report.status.last_success.is_some() {
+    if report.interval_s > 0 && report.read_only.is_none() {
+        let interval = output::duration(report.interval_s * 1_000);
+        output::say(&format!("the interval of automatic backups is {interval}"));
+    }
+    if report.status.last_success.is_some() && problem.is_none() {
         output::say(&verification(&report));
     }
     let status = report.status;
@@ -353,6 +397,10 @@ async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
         .filter(|it| Some(it) != status.job.as_ref());
     for job in status.job.iter().chain(&attempt) {
         output::say(&describe(job));
+    }
+    if let Some(problem) = problem {
+        output::say(&format!("{}: {}", problem.text, problem.remedy));
+        return Ok(());
     }
     output::say(&status.last_success.map_or_else(
         || "this cluster has made no backup".to_owned(),
@@ -366,8 +414,11 @@ async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn list(global: &Global, admin: &Admin) -> Result<(), Failure> {
-    let listing = admin.backup_listing().await?;
+async fn list(global: &Global, admin: &Admin, at: Option<&str>) -> Result<(), Failure> {
+    let mut listing = admin.backup_listing().await?;
+    if let Some(time) = at {
+        listing.list.backups = vec![admin.backup(time).await?];
+    }
     let (backups, missing) = (listing.list.backups, listing.missing_media_files);
     if matches!(global.output, Format::Json) {
         for backup in &backups {

@@ -4,11 +4,13 @@
 //! a shard uploads that shard, and the leader of shard 0 writes the manifest last. All progress is in
 //! shard 0 or in the destination, so another node continues where a failed one stopped.
 
+mod automatic;
 mod cleanup;
 mod contents;
 pub(crate) mod download;
 mod erasures;
-mod expiry;
+pub(crate) mod expiry;
+pub(crate) mod inspection;
 pub(crate) mod media;
 pub(crate) mod offline;
 pub(crate) mod plan;

@@ -58,6 +58,19 @@ pub(super) async fn peek(caller: &Caller) -> Result<Backups, Refusal> {
     call(caller, Call::Peek(Query::Backups { with_progress })).await
 }
 
+/// Waits until no automatic backup runs, for `limit` at most.
+pub(crate) async fn after_automatic(caller: &Caller, limit: Duration) {
+    let is_automatic =
+        |job: &BackupJob| job.label == chat_admin::BackupJob::automatic_label(&job.backup);
+    let is_busy = |jobs: Backups| jobs.running().is_some_and(is_automatic);
+    let ended = async {
+        while read(caller).await.is_ok_and(is_busy) {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    tokio::time::timeout(limit, ended).await.ok();
+}
+
 /// Starts a job, and returns it as it was stored.
 pub(crate) async fn begin(caller: &Caller, job: BackupJob) -> Result<BackupJob, Refusal> {
     let token = rand::random();

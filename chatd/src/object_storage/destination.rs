@@ -11,11 +11,13 @@ use super::backup_format::encryption::Keys;
 use super::backup_format::manifest::LATEST;
 use super::media_place::Place;
 use super::repository::Repository;
-use crate::settings::{Loss, Settings};
+use crate::settings::{Loss, Settings, backup_time};
 use crate::shards::caller::Caller;
 
 /// The feature level from which every node includes the media files without `backup.media`.
 const MEDIA_BY_DEFAULT: Level = Level(7);
+/// The feature level from which every node counts automatic backups apart, and expires those of replaced clusters.
+pub(super) const AUTOMATIC_BACKUPS: Level = Level(7);
 
 /// Where a node writes backups, with its pace and the default policy of expiry.
 #[derive(Clone)]
@@ -23,6 +25,7 @@ pub(crate) struct Destination {
     pub(crate) location: Location,
     options: StoreOptions,
     pub(crate) bytes_per_second: u64,
+    pub(super) interval_s: u64,
     pub(crate) keep_last: u32,
     pub(super) keep_hourly: u32,
     pub(super) keep_daily: u32,
@@ -41,8 +44,10 @@ pub(crate) struct Source {
     pub(crate) location: Location,
     options: StoreOptions,
     keys_file: Option<PathBuf>,
-    /// An ID, or `latest`.
+    /// An ID, a time, or `latest`.
     pub(crate) backup: String,
+    /// The time that `backup` names, in ms since 1970.
+    pub(crate) time_ms: Option<u64>,
     pub(crate) is_optional: bool,
     /// Whether a location without backups is no error.
     pub(super) may_start_empty: bool,
@@ -88,6 +93,7 @@ impl Destination {
             location: url.parse().context("backup.url")?,
             options: options(settings),
             bytes_per_second: backup.bytes_per_second,
+            interval_s: backup.interval_s,
             keep_last: backup.keep_last,
             keep_hourly: backup.keep_hourly,
             keep_daily: backup.keep_daily,
@@ -146,6 +152,15 @@ impl Destination {
             .filter(|_| self.requires_media || is_default)
     }
 
+    /// The time between two automatic backups, or 0 if the cluster takes none at its feature level.
+    pub(crate) fn active_interval_s(&self, caller: &Caller) -> u64 {
+        if caller.shards.peers().level() >= AUTOMATIC_BACKUPS {
+            self.interval_s
+        } else {
+            0
+        }
+    }
+
     /// The number by which a job records this location.
     pub(crate) fn digest(&self) -> u64 {
         let url = self.location.to_string();
@@ -178,6 +193,7 @@ impl Source {
                 ..StoreOptions::default()
             },
             may_start_empty: restore.optional && restore.backup == LATEST,
+            time_ms: backup_time::parse(&restore.backup).context("restore.backup")?,
             backup: restore.backup,
             is_optional: restore.optional,
             accepted_loss: restore.accept_loss,

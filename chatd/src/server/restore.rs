@@ -18,7 +18,7 @@ use super::{cluster, erasure_list, lost_shards, removal_list, retry, role, upgra
 use crate::object_storage::backup::download::{Download, MISSING_MEDIA};
 use crate::object_storage::backup::media::rows::Rows;
 use crate::object_storage::backup::removals::UNREPEATED;
-use crate::object_storage::backup_format::manifest::LATEST;
+use crate::object_storage::backup_format::manifest::{LATEST, time_of_id};
 use crate::object_storage::backup_jobs;
 use crate::object_storage::destination::Source;
 use crate::object_storage::media_place::Place;
@@ -55,6 +55,9 @@ struct Progress {
     /// The damaged shards. Other nodes rely on this list, so a shard leaves it only if one of them has it intact.
     #[serde(default)]
     lost: BTreeSet<u16>,
+    /// The time by which the backup was chosen, in ms since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    time_ms: Option<u64>,
 }
 
 impl Progress {
@@ -65,6 +68,7 @@ impl Progress {
             cluster,
             origin: 0,
             lost: BTreeSet::new(),
+            time_ms: None,
         }
     }
 
@@ -113,11 +117,17 @@ pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
     let is_member = record.is_some();
     let begun = progress.clone().filter(|it| it.stage != Stage::Joining);
     let is_unfinished = begun.as_ref().is_some_and(|it| it.stage != Stage::Done);
+    // A node that was added later knows only the backup, and not the time that has chosen it.
+    let chosen_by = begun.as_ref().map(|it| it.time_ms);
+    let is_named = |id: &str| match source.time_ms {
+        None => source.backup == LATEST || source.backup == id,
+        time_ms => chosen_by.map_or_else(|| time_of_id(id) <= time_ms, |it| it == time_ms),
+    };
     let restored = begun
         .map(|it| it.backup)
         .or(record.and_then(|it| it.restores));
     let holds = match restored {
-        Some(id) if source.backup == LATEST || source.backup == id => return Ok(()),
+        Some(id) if is_named(&id) => return Ok(()),
         Some(id) => format!("a restore of backup {id}"),
         None if is_member && progress.is_some() => return Ok(()),
         None if is_member || cluster::has_log(data) => "data".to_owned(),
@@ -179,6 +189,7 @@ pub(super) async fn download(
         }
         _ => return Ok(()),
     };
+    progress.time_ms = Source::of(settings)?.and_then(|it| it.time_ms);
     progress.write(data, stage)?;
     let downloaded = async {
         let download = match chosen {

@@ -9,7 +9,7 @@ use chat_objects::Location;
 use chat_proto::limits::Limits;
 
 use super::signer::{By, Signer};
-use super::{Problem, Settings, all_loopback};
+use super::{Problem, Settings, all_loopback, backup_time};
 
 /// Whether the client port accepts plain connections, TLS, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,6 +170,9 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
 }
 
 fn locations(settings: &Settings, wrong: &mut impl FnMut(&str)) {
+    if let Err(error) = backup_time::parse(&settings.restore.backup) {
+        wrong(&format!("`restore.backup`: {error}"));
+    }
     for (key, url) in [
         ("backup.url", &settings.backup.url),
         ("media.url", &settings.media.url),

@@ -60,8 +60,8 @@ pub struct Flags {
     /// Lists the backups in `restore.url`, or else in `backup.url`, and exits. It needs no cluster.
     #[arg(long, conflicts_with = "check_config")]
     pub list_backups: bool,
-    /// Verifies a backup there, by default `restore.backup`, and exits with 0 if it can be restored
-    /// and with 5 if not. It needs no cluster.
+    /// Verifies the backup with this ID or time there, by default `restore.backup`, and exits with 0 if it can be
+    /// restored and with 5 if not. It needs no cluster.
     #[arg(long, value_name = "ID", num_args = 0..=1, action = clap::ArgAction::Set,
           conflicts_with_all = ["check_config", "list_backups"])]
     pub verify_backup: Option<Vec<String>>,

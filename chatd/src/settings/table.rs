@@ -173,7 +173,7 @@ settings! {{
         /// Whether other machines may call the API without TLS, such as a proxy that terminates it.
         allow_plain: bool = "false", "", words("true or false");
         /// Ed25519 private key (PEM) that signs the tokens which the API issues. Use the same key on
-        /// every node. It is read at start-up.
+        /// every node. It is reloaded when it changes.
         signing_key_file: Option<PathBuf> = "", "", words("a path");
         /// Requests per second that this node accepts from one app, with a burst of two seconds. Each
         /// full KiB of a body counts as one more request. 0 means no limit.
@@ -562,7 +562,10 @@ settings! {{
         media: Option<bool> = "", "", words("true or false");
         /// Pace of this node's uploads and verifications. 0 is no limit.
         bytes_per_second: u64 = "33554432", "bytes", range(0, 1_000_000_000_000);
-        /// How many backups stay after a new one. 0 keeps all, or those of the last hour if old backups thin out.
+        /// The time between two automatic backups. 0 turns them off. They need feature level 7.
+        interval_s: u64 = "300", "s", range(0, 31_536_000);
+        /// How many automatic backups stay, and how many requested ones. 0 keeps those of the last hour if old backups thin
+        /// out. Without any count, automatic ones thin out to 24 hours and 30 days, and requested ones stay.
         keep_last: u32 = "0", "", range(0, 1_000_000);
         /// Also keep the newest backup of each of this many hours (UTC). `backup.max_age_s` still applies.
         keep_hourly: u32 = "0", "", range(0, 1_000_000);
@@ -582,8 +585,9 @@ settings! {{
     restore RestoreSettings {
         /// The `backup.url` of the cluster that made the backup.
         url: Option<String> = "", "", words("an absolute path, or an s3://, az:// or gs:// URL");
-        /// The ID of the backup, or `latest` for the newest one there, if no other cluster backs up there.
-        backup: String = "latest", "", words("a backup's ID, or latest");
+        /// The ID of the backup. If no other cluster backs up there, `latest` is the newest one, and a time is the newest
+        /// one that began at or before it.
+        backup: String = "latest", "", words("a backup's ID, latest, or a time like 2027-01-08T14:05:00Z");
         /// A `copy` changes nothing of its source until it is promoted. A `replacement` takes over when the source's
         /// lease has expired. This also applies to disk snapshots.
         mode: RestoreMode = "copy", "", words("copy or replacement");

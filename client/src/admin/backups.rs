@@ -2,7 +2,8 @@
 //! [`Admin::backup_status`] follows the job.
 
 use chat_admin::{
-    BackupJob, BackupListing, BackupReport, BackupRequest, BackupStatus, Backups, RemovedDisks,
+    Backup, BackupJob, BackupListing, BackupReport, BackupRequest, BackupStatus, Backups,
+    RemovedDisks,
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -52,7 +53,16 @@ impl Admin {
         self.call("GET", BACKUPS, "").await
     }
 
-    /// Starts to verify a backup. The ID `latest` names the cluster's newest one.
+    /// Returns the backup that a restore would choose for an ID, for `latest`, or for an RFC 3339 time.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 404 if there is none, and 409 if several clusters have one.
+    pub async fn backup(&self, id: &str) -> Result<Backup, AdminError> {
+        let path = format!("{BACKUPS}/{}", path_segment(id));
+        self.call("GET", &path, "").await
+    }
+
+    /// Starts to verify the backup with this ID or time. `latest` names the cluster's newest one.
     ///
     /// # Errors
     /// [`AdminError`], with HTTP 404 if no backup has this ID, and 409 if another job runs.

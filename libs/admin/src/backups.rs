@@ -12,7 +12,7 @@ pub struct BackupRequest {
     /// A label of at most 128 bytes. If the newest backup job has the same label, and that is not
     /// empty, the response is that job and no backup starts.
     pub label: String,
-    /// How many backups to keep after this one, instead of `backup.keep_last`.
+    /// How many requested backups to keep after this one, instead of `backup.keep_last`.
     /// 0 keeps all, or those of the last hour if old backups thin out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_last: Option<u32>,
@@ -86,6 +86,20 @@ pub struct BackupJob {
     pub uploaded_bytes: u64,
 }
 
+impl BackupJob {
+    /// The label of the automatic backup with this ID.
+    #[must_use]
+    pub fn automatic_label(backup: &str) -> String {
+        format!("automatic-{backup}")
+    }
+
+    /// Whether the cluster has started this job because of `backup.interval_s`.
+    #[must_use]
+    pub fn is_automatic(&self) -> bool {
+        self.label == Self::automatic_label(&self.backup)
+    }
+}
+
 /// The state of the cluster's backup jobs. It does not depend on the destination being reachable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(default)]
@@ -144,7 +158,7 @@ pub struct BackupReport {
     /// The time between two backups that the cluster takes by itself. It is 0 if it takes none.
     pub interval_s: u64,
     /// What the answering node has found in its `backup.url` within the last minute. It is absent without that
-    /// setting, and until the node has looked.
+    /// setting, and until the node has looked after the backup of `last_success`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<DestinationState>,
     /// One sentence for each place outside the nodes that keeps erasures from `complete` until a person acts, with the remedy.

@@ -38,6 +38,8 @@ pub struct Options {
     pub long_thresholds: bool,
     /// Whether `cargo xtask stress` moves the leaders of its cluster.
     pub stress_transfers: bool,
+    /// Whether `backup.interval_s` has its default. Otherwise it is 0, unless a flag sets it.
+    pub automatic_backups: bool,
 }
 
 impl Default for Options {
@@ -57,6 +59,7 @@ impl Default for Options {
             small_storage: true,
             long_thresholds: true,
             stress_transfers: true,
+            automatic_backups: false,
         }
     }
 }
@@ -118,6 +121,13 @@ impl Options {
         self
     }
 
+    /// Sets [`Self::automatic_backups`].
+    #[must_use]
+    pub fn with_automatic_backups(mut self) -> Self {
+        self.automatic_backups = true;
+        self
+    }
+
     pub(crate) fn temporary_folder(&self) -> std::io::Result<tempfile::TempDir> {
         if self.small_storage {
             crate::scratch::folder()
@@ -139,6 +149,10 @@ impl Options {
                     value.into(),
                 ));
             }
+        }
+        // An older build would warn about the variable.
+        if !self.automatic_backups && self.binary.is_none() {
+            all.push(("CHATD_BACKUP_INTERVAL_S".into(), "0".into()));
         }
         if self.long_thresholds {
             all.push(("CHAT_TESTS_GRACE_MS".into(), GRACE_MS.into()));

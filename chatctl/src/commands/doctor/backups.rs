@@ -1,12 +1,14 @@
-//! Reports a backup, verification or deletion that has failed, lost media files, a restored cluster's role, and
-//! paused retention.
+//! Reports a destination without a usable backup, a job that has failed, lost media files, data that erasures cannot
+//! reach, a restored cluster's role, and paused retention.
 
-use chat_admin::{BackupJob, BackupJobKind, BackupJobState, Overview};
+use chat_admin::{BackupJob, BackupJobKind, BackupJobState, BackupReport, Overview};
 use chat_client::admin::Admin;
 
 use super::{Report, Verdict};
 use crate::{
-    commands::backup::{LIST_MISSING, missing_media, needs_key, ownership_notes, verification},
+    commands::backup::{
+        LIST_MISSING, destination, missing_media, needs_key, ownership_notes, verification,
+    },
     output,
 };
 
@@ -28,9 +30,27 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
             "check the limits with `chatctl cluster retention`, then run it with --resume",
         );
     }
-    let Ok(backups) = admin.backup_report().await else {
+    let Ok(mut backups) = admin.backup_report().await else {
         return;
     };
+    let problem = destination::problem(admin, &mut backups).await;
+    if let Some(problem) = &problem {
+        let verdict = if problem.may_be_intended {
+            Verdict::Odd
+        } else {
+            Verdict::Bad
+        };
+        report.add(CHECK, verdict, &problem.text, problem.remedy);
+    }
+    for text in &backups.data_left_behind {
+        report.add("erasures", Verdict::Odd, text, "");
+    }
+    jobs(backups, problem.is_none(), report);
+}
+
+/// Adds nothing good unless the last backup `is_stored` in the destination.
+fn jobs(backups: BackupReport, is_stored: bool, report: &mut Report) {
+    let has_backup = is_stored && backups.status.last_success.is_some();
     if let Some(text) = missing_media(&backups) {
         let remedy = format!(
             "check media.url and its mount; if they are right, {LIST_MISSING}, then put the files back or delete them"
@@ -48,12 +68,9 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
         .filter(|it| it.error.is_some());
     if damaged.is_some() {
         report.bad(CHECK, verification(&backups), &repair);
-    } else if backups.status.last_success.is_some()
-        && backups.verification.is_none()
-        && backups.verify_interval_s == 0
-    {
+    } else if has_backup && backups.verification.is_none() && backups.verify_interval_s == 0 {
         report.add(CHECK, Verdict::Odd, "the backups are not verified on a schedule", "finalize the cluster and set backup.verify_interval_s, or run `chatctl backup verify` regularly");
-    } else if backups.status.last_success.is_some() {
+    } else if has_backup {
         report.good(CHECK, verification(&backups));
     }
     let status = backups.status;
@@ -71,8 +88,8 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
             ),
             &format!("{REMOVE_CAUSE}, then run `chatctl backup create`"),
         ),
-        Some(_) => report.good(CHECK, newest),
-        None => {}
+        Some(_) if is_stored => report.good(CHECK, newest),
+        _ => {}
     }
     let Some(job) = status.job.filter(has_failed) else {
         return;

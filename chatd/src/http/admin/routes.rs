@@ -89,7 +89,7 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
         .routes(routes!(backups::backup_status))
         .routes(routes!(promotion::promote))
         .routes(routes!(backups::verify_backup))
-        .routes(routes!(backups::delete_backup))
+        .routes(routes!(backups::find_backup, backups::delete_backup))
         .routes(routes!(backups::forget_earlier_backups))
         .routes(routes!(removed_disks::set_removed_disks))
         .routes(routes!(settings::settings, settings::set_settings))

@@ -23,6 +23,7 @@ use super::readiness::{self, Probe};
 use crate::base::watchdog::Watchdog;
 use crate::edge::admission::Admission;
 use crate::edge::auth::Authenticator;
+use crate::object_storage::backup::inspection::Inspection;
 use crate::peer::{
     self, ClusterSettings, DirectoryLevel, Membership, PeerStatuses, TopologyHandle,
 };
@@ -62,6 +63,7 @@ pub(crate) struct Admin {
     pub(super) last_clock_jump: std::sync::Mutex<Option<chat_admin::ClockJump>>,
     /// Set at the start, if the node has `backup.url`.
     pub(crate) backups: OnceLock<crate::object_storage::destination::Destination>,
+    pub(super) backup_inspection: Inspection,
     /// Set once the shards run.
     pub(crate) media: OnceLock<Arc<crate::object_storage::media::Media>>,
     /// Set when the data directory is open.
@@ -81,6 +83,7 @@ impl Admin {
             parts,
             last_clock_jump: std::sync::Mutex::default(),
             backups: OnceLock::new(),
+            backup_inspection: Inspection::default(),
             media: OnceLock::new(),
             shards: OnceLock::new(),
             membership: OnceLock::new(),

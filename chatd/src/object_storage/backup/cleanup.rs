@@ -13,17 +13,18 @@ use anyhow::{Context as _, Result, anyhow};
 use chat_proto::error::{Code, Refusal};
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
-use chatd_core::schema::command::backup::{BackupJob, Backups};
+use chatd_core::schema::command::backup::{BackupJob, Backups, Role};
 use chatd_core::schema::settings::RETENTION_PAUSED;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join3, stream};
 use object_store::path::Path;
 
 use super::contents::{Kind, List};
-use super::expiry::Policy;
+use super::expiry::{Class, Dated, Policy};
 use crate::object_storage::backup_format::encryption::BackupKeyError;
 use crate::object_storage::backup_format::layout::{self, Layout};
 use crate::object_storage::backup_format::manifest::{self, Manifest};
 use crate::object_storage::backup_jobs;
+use crate::object_storage::destination::AUTOMATIC_BACKUPS;
 use crate::object_storage::repository::{Found, REQUESTS, Repository, Unusable, is_unreachable};
 use crate::shards::caller::{Caller, unexpected};
 
@@ -83,32 +84,53 @@ impl<'a> Cleanup<'a> {
         self.refused.take().map_or(Ok(()), Err)
     }
 
-    /// Applies the policy to these IDs and times, followed by the job's backup.
-    fn expired_among(
-        &self,
-        policy: Policy,
-        all: impl Iterator<Item = (String, u64)>,
-    ) -> Vec<String> {
-        let mut all: Vec<_> = all.filter(|it| it.0 != self.job.backup).collect();
-        all.push((self.job.backup.clone(), self.job.started_ms));
-        policy.expired(&all)
+    /// The ancestors whose backups expire with this cluster's. That needs a verified backup of its own, the end of its
+    /// restore, and the certainty that no related cluster still runs.
+    pub(super) fn replaced(&self) -> &'a [u64] {
+        let jobs = self.jobs;
+        let is_owner = (jobs.provenance.iter())
+            .all(|it| it.role() == Role::Owner && !it.source_may_run && !it.lacks_media);
+        let is_verified = (jobs.verified.iter()).any(|it| it.ended_ms != 0 && it.error.is_none());
+        let has_replaced = is_owner
+            && is_verified
+            && self.repository.shared_with.is_empty()
+            && self.caller.shards.peers().level() >= AUTOMATIC_BACKUPS;
+        if has_replaced { &jobs.ancestors } else { &[] }
     }
 
-    /// The backups that have expired. One that cannot be read takes the place of no other.
-    async fn expired(&self, policy: Policy, is_full_check: bool) -> Result<Vec<String>> {
-        let cluster = self.jobs.cluster;
+    /// Applies the policy to these backups, followed by the job's.
+    fn expired_among(&self, policy: Policy, all: impl Iterator<Item = Dated>) -> BTreeSet<String> {
+        let job = self.job;
+        let mut all: Vec<_> = all.filter(|it| it.id != job.backup).collect();
+        all.push(Dated {
+            id: job.backup.clone(),
+            created_ms: job.started_ms,
+            class: Class::of(&job.backup, &job.label),
+        });
+        policy.expired(&all).into_iter().collect()
+    }
+
+    /// The clusters and IDs of the backups that have expired. One that cannot be read takes the place of no other.
+    async fn expired(&self, policy: Policy, is_full_check: bool) -> Result<Vec<(u64, String)>> {
         let repository = self.repository;
+        let clusters = [self.replaced(), &[self.jobs.cluster]].concat();
+        let mut all = repository.ordered_ids(&clusters).await?;
         if !is_full_check {
-            let mut kept = repository.ordered_ids(&[cluster]).await?;
-            let expired = self.expired_among(
-                policy,
-                kept.iter()
-                    .filter_map(|(_, id)| Some((id.clone(), manifest::time_of_id(id)?))),
-            );
-            if expired.is_empty() || !policy.counts() {
+            let dated = all.iter().filter_map(|(_, id)| {
+                Some(Dated {
+                    id: id.clone(),
+                    created_ms: manifest::time_of_id(id)?,
+                    class: Class::of_id(id),
+                })
+            });
+            let ids = self.expired_among(policy, dated);
+            // Only a newer backup can take the place of another.
+            let newer = all.iter().skip_while(|it| !ids.contains(&it.1));
+            let newer = newer.filter(|it| it.1 != self.job.backup).cloned();
+            let (expired, kept): (Vec<_>, Vec<_>) = newer.partition(|it| ids.contains(&it.1));
+            if !policy.counts() {
                 return Ok(expired);
             }
-            kept.retain(|(_, id)| *id != self.job.backup && !expired.contains(id));
             if kept.len() > MAX_KEPT_READS {
                 return Ok(Vec::new());
             }
@@ -117,9 +139,18 @@ impl<'a> Cleanup<'a> {
                 return Ok(expired);
             }
         }
-        let all = repository.backups_of(&[cluster]).await?.into_iter();
-        let readable = all.filter_map(|it| Some((it.id, it.manifest.ok()?.created_ms)));
-        Ok(self.expired_among(policy, readable))
+        let found = repository.summaries(all.clone()).await?.into_iter();
+        let readable = found.filter_map(|it| {
+            let manifest = it.manifest.ok()?;
+            Some(Dated {
+                class: Class::of(&it.id, &manifest.label),
+                created_ms: manifest.created_ms,
+                id: it.id,
+            })
+        });
+        let ids = self.expired_among(policy, readable);
+        all.retain(|it| ids.contains(&it.1));
+        Ok(all)
     }
 
     /// When the settings last changed, if retention is paused after a forced recovery or a start from disk snapshots.
@@ -138,26 +169,29 @@ impl<'a> Cleanup<'a> {
         Ok(is_paused.then_some(settings.revision))
     }
 
-    /// Deletes the manifests of this cluster's backups that have expired. Those that cannot be read stay.
+    /// Deletes the manifests of the backups that have expired. Those that cannot be read stay.
     pub(super) async fn expire(
         &mut self,
         policy: Policy,
         is_full_check: bool,
         copies_media: bool,
     ) -> Result<()> {
-        let cluster = self.jobs.cluster;
         let repository = self.repository;
         let mut expired = self.expired(policy, is_full_check).await?;
         if !expired.is_empty()
             && let Some(paused_ms) = self.paused_ms().await?
         {
-            expired.retain(|id| manifest::time_of_id(id).is_some_and(|it| it > paused_ms));
+            expired.retain(|(_, id)| manifest::time_of_id(id).is_some_and(|it| it > paused_ms));
         }
-        for id in expired {
+        for (cluster, id) in expired {
             let found = repository.read(cluster, id.clone()).await?;
             let Some(manifest) = found.and_then(|it| it.manifest.ok()) else {
                 continue;
             };
+            // Only a full check takes the class from the manifest.
+            if !is_full_check && Class::of(&id, &manifest.label) != Class::of_id(&id) {
+                continue;
+            }
             if self.remove_manifest(cluster, &id).await? {
                 tracing::info!(backup = id, "a backup has expired");
                 if !copies_media && !manifest.lists(Kind::Media).is_empty() {

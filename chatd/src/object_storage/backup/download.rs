@@ -24,7 +24,7 @@ use super::progress::Progress;
 use super::selection::NoSuchBackup;
 use crate::object_storage::backup_format::encryption::BackupKeyError;
 use crate::object_storage::backup_format::layout::{shard_folder, without_secrets};
-use crate::object_storage::backup_format::manifest::{LATEST, Manifest, rfc3339};
+use crate::object_storage::backup_format::manifest::{Manifest, rfc3339};
 use crate::object_storage::destination::Source;
 use crate::object_storage::media_place::Place;
 use crate::object_storage::ownership::lease;
@@ -59,7 +59,7 @@ async fn has_lost_backups(repository: &Repository) -> Result<bool> {
 }
 
 impl Download {
-    /// Finds the backup with this ID, or the latest one.
+    /// Finds the backup with this ID or time, or the latest one.
     pub(crate) async fn find(source: &Source, id: &str) -> Result<Self> {
         let repository = source.open()?.for_restore(&source.accepted_loss);
         let found = repository.find(id).await?;
@@ -111,11 +111,18 @@ impl Download {
             found => found?,
         };
         ensure!(
-            source.accepted_loss.is_empty() || source.backup != LATEST,
+            source.accepted_loss.is_empty() || source.backup == found.manifest.id,
             "`restore.accept_loss` applies only to a backup that is named by its ID: set `restore.backup` to {}, or \
              remove the accepted loss",
             found.manifest.id
         );
+        if source.time_ms.is_some() {
+            tracing::info!(
+                time = source.backup,
+                backup = found.manifest.id,
+                "the restore has chosen the newest backup that began at or before its time"
+            );
+        }
         let mut lists = found.manifest.lists(Kind::Segments);
         let repository = &found.repository;
         lists.retain(|it| !repository.accepts(Loss::Shard(it.shard)));

@@ -1,11 +1,66 @@
 //! Decides which backups have expired. It does no I/O.
+//!
+//! Automatic and requested backups are counted apart, so that frequent ones displace no nightly one. A new backup
+//! applies the counts to its own class, and the age to all.
 
 use std::collections::BTreeSet;
+
+use crate::base::clock;
+use crate::object_storage::backup_format::manifest;
 
 const HOUR_MS: u64 = 3_600_000;
 /// The lengths of the beginnings of an ID that name its hour and its day.
 const HOUR_DIGITS: usize = "20260314T02".len();
 const DAY_DIGITS: usize = "20260314".len();
+/// How automatic backups thin out if no count is set.
+const DEFAULT_HOURS: u32 = 24;
+const DEFAULT_DAYS: u32 = 30;
+/// The upper half of the random number in the ID of an automatic backup.
+const AUTOMATIC_MARK: u32 = 0xaaaa;
+
+/// Who has started a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    Automatic,
+    Requested,
+}
+
+impl Class {
+    /// The ID for a backup that starts now. It shows the class, so that expiry needs only a listing.
+    pub(crate) fn new_id(self) -> String {
+        let first_automatic = AUTOMATIC_MARK << 16;
+        let random = match self {
+            Self::Automatic => first_automatic | u32::from(rand::random::<u16>()),
+            Self::Requested => rand::random_range(0..first_automatic),
+        };
+        manifest::new_id(clock::now().unix_ms, random)
+    }
+
+    /// The class that an ID suggests. An ID from 0.1.6 or older may have the mark by chance.
+    pub(super) fn of_id(id: &str) -> Self {
+        let random = id.split_once('-').map(|it| u32::from_str_radix(it.1, 16));
+        match random {
+            Some(Ok(random)) if random >> 16 == AUTOMATIC_MARK => Self::Automatic,
+            _ => Self::Requested,
+        }
+    }
+
+    /// The class of the backup with this ID and label.
+    pub(super) fn of(id: &str, label: &str) -> Self {
+        if label.starts_with(&chat_admin::BackupJob::automatic_label("")) {
+            Self::of_id(id)
+        } else {
+            Self::Requested
+        }
+    }
+}
+
+/// What the policy needs to know of a backup.
+pub(super) struct Dated {
+    pub(super) id: String,
+    pub(super) created_ms: u64,
+    pub(super) class: Class,
+}
 
 /// Which backups stay. A value of 0 turns its rule off.
 #[derive(Clone, Copy, Default)]
@@ -14,6 +69,8 @@ pub(super) struct Policy {
     pub(super) keep_hourly: u32,
     pub(super) keep_daily: u32,
     pub(super) max_age_s: u64,
+    /// Whether the cluster takes automatic backups. Otherwise the requested ones displace those that are left.
+    pub(super) has_schedule: bool,
 }
 
 impl Policy {
@@ -22,27 +79,49 @@ impl Policy {
         self.keep_last > 0 || self.keep_hourly > 0 || self.keep_daily > 0
     }
 
-    /// The IDs that have expired, oldest first. `backups` has the IDs and the times in ms, oldest
-    /// first, and ends with the new backup, which always stays.
-    pub(super) fn expired(self, backups: &[(String, u64)]) -> Vec<String> {
-        let now_ms = backups.last().map_or(0, |it| it.1);
+    /// The policy that a new backup of this class applies.
+    pub(super) fn for_class(self, class: Class) -> Self {
+        if class == Class::Requested || self.counts() {
+            return self;
+        }
+        Self {
+            keep_hourly: DEFAULT_HOURS,
+            keep_daily: DEFAULT_DAYS,
+            ..self
+        }
+    }
+
+    /// The IDs that have expired, oldest first. `backups` is in that order too, and ends with the new backup, which
+    /// always stays.
+    pub(super) fn expired(self, backups: &[Dated]) -> Vec<String> {
+        let Some(new) = backups.last() else {
+            return Vec::new();
+        };
         let thins = self.keep_hourly > 0 || self.keep_daily > 0;
+        let mut newer = 0;
         let mut hours = BTreeSet::new();
         let mut days = BTreeSet::new();
         let mut expired = Vec::new();
-        for (newer, (id, created_ms)) in (0..).zip(backups.iter().rev()) {
-            let age_ms = now_ms.saturating_sub(*created_ms);
+        for backup in backups.iter().rev() {
+            let age_ms = new.created_ms.saturating_sub(backup.created_ms);
+            let (hour, day) = (backup.id.get(..HOUR_DIGITS), backup.id.get(..DAY_DIGITS));
             let is_recent = match self.keep_last {
                 0 => !thins || age_ms < HOUR_MS,
                 count => newer < count,
             };
-            let is_hourly =
-                hours.len() < self.keep_hourly as usize && hours.insert(id.get(..HOUR_DIGITS));
-            let is_daily =
-                days.len() < self.keep_daily as usize && days.insert(id.get(..DAY_DIGITS));
+            let is_hourly = hours.len() < self.keep_hourly as usize && !hours.contains(&hour);
+            let is_daily = days.len() < self.keep_daily as usize && !days.contains(&day);
+            if backup.class == new.class {
+                newer += 1;
+                hours.extend(is_hourly.then_some(hour));
+                days.extend(is_daily.then_some(day));
+            }
+            let is_left_over = backup.class == Class::Automatic && !self.has_schedule;
+            let is_displaced = (backup.class == new.class || is_left_over)
+                && !(is_recent || is_hourly || is_daily);
             let is_too_old = self.max_age_s > 0 && age_ms > self.max_age_s.saturating_mul(1_000);
-            if is_too_old || !(is_recent || is_hourly || is_daily) {
-                expired.push(id.clone());
+            if is_displaced || is_too_old {
+                expired.push(backup.id.clone());
             }
         }
         expired.reverse();
@@ -53,23 +132,92 @@ impl Policy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object_storage::backup_format::manifest::new_id;
 
-    /// The ages in minutes of what stays of a backup every five minutes, at 00:30 on the fourth day.
+    const DAY_MINUTES: u64 = 24 * 60;
+
+    /// Adds a backup at this minute, and removes those that it expires.
+    fn add(backups: &mut Vec<Dated>, policy: Policy, class: Class, minute: u64) {
+        let created_ms = minute * 60_000;
+        backups.push(Dated {
+            id: manifest::new_id(created_ms, class as u32),
+            created_ms,
+            class,
+        });
+        let expired = policy.for_class(class).expired(backups);
+        backups.retain(|it| !expired.contains(&it.id));
+    }
+
+    /// What stays of 40 days with a requested backup each night and an automatic one every five minutes.
+    fn mixed(policy: Policy) -> Vec<Dated> {
+        let policy = Policy {
+            has_schedule: true,
+            ..policy
+        };
+        let mut backups = Vec::new();
+        for minute in (0..40 * DAY_MINUTES).step_by(5) {
+            if minute.is_multiple_of(DAY_MINUTES) {
+                add(&mut backups, policy, Class::Requested, minute);
+            }
+            add(&mut backups, policy, Class::Automatic, minute);
+        }
+        backups
+    }
+
+    /// The numbers of automatic and of requested backups.
+    fn counts(backups: &[Dated]) -> [usize; 2] {
+        [Class::Automatic, Class::Requested]
+            .map(|class| backups.iter().filter(|it| it.class == class).count())
+    }
+
+    /// The ages in minutes of what stays of a requested backup every five minutes, at 00:30 on the fourth day.
     fn kept(keep_last: u32, keep_hourly: u32, keep_daily: u32, max_age_s: u64) -> Vec<u64> {
         let policy = Policy {
             keep_last,
             keep_hourly,
             keep_daily,
             max_age_s,
+            has_schedule: false,
         };
-        let (mut backups, end) = (Vec::new(), 3 * 24 * 60 + 30);
+        let (mut backups, end) = (Vec::new(), 3 * DAY_MINUTES + 30);
         for minute in (0..=end).step_by(5) {
-            backups.push((new_id(minute * 60_000, 0), minute * 60_000));
-            let expired = policy.expired(&backups);
-            backups.retain(|it| !expired.contains(&it.0));
+            add(&mut backups, policy, Class::Requested, minute);
         }
-        backups.iter().rev().map(|it| end - it.1 / 60_000).collect()
+        let ages = backups.iter().map(|it| end - it.created_ms / 60_000);
+        ages.rev().collect()
+    }
+
+    #[test]
+    fn only_automatic_backups_thin_out_by_default_and_the_age_limits_all() {
+        assert_eq!(counts(&mixed(Policy::default())), [12 + 23 + 29, 40]);
+        let policy = Policy {
+            max_age_s: 2 * 86_400 - 1,
+            ..Policy::default()
+        };
+        assert_eq!(counts(&mixed(policy)), [12 + 23 + 1, 2]);
+    }
+
+    #[test]
+    fn automatic_backups_displace_no_requested_one_and_go_once_the_schedule_is_off() {
+        let policy = Policy {
+            keep_last: 14,
+            ..Policy::default()
+        };
+        let mut backups = mixed(policy);
+        assert_eq!(counts(&backups), [14, 14]);
+        for day in 40..54 {
+            assert_eq!(counts(&backups), [14, 14]);
+            add(&mut backups, policy, Class::Requested, day * DAY_MINUTES);
+        }
+        assert_eq!(counts(&backups), [0, 14]);
+    }
+
+    #[test]
+    fn an_old_id_with_the_mark_is_requested() {
+        for class in [Class::Automatic, Class::Requested] {
+            let id = class.new_id();
+            assert!(manifest::is_id(&id) && Class::of_id(&id) == class, "{id}");
+            assert_eq!(Class::of(&id, "nightly"), Class::Requested);
+        }
     }
 
     #[test]
@@ -82,11 +230,11 @@ mod tests {
             max_age_s: 1,
             ..Policy::default()
         };
-        assert!(
-            policy
-                .expired(&[("future".into(), 9_000), ("new".into(), 0)])
-                .is_empty()
-        );
+        let mut backups = Vec::new();
+        for minute in [9, 0] {
+            add(&mut backups, policy, Class::Requested, minute);
+        }
+        assert_eq!(backups.len(), 2, "a backup from the future stays");
     }
 
     #[test]

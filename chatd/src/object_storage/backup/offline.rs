@@ -59,7 +59,7 @@ pub async fn list_backups(settings: &Settings) -> Result<String> {
 }
 
 /// Reads all that a restore of this backup would read, and returns a sentence if it is intact.
-/// Without an ID it takes `restore.backup`.
+/// Without an ID or a time it takes `restore.backup`.
 ///
 /// # Errors
 /// If the backup cannot be found, read or restored.

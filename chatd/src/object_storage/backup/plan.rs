@@ -12,7 +12,7 @@ use crate::object_storage::backup_format::encryption::{BackupKeyError, Keys};
 use crate::object_storage::backup_format::layout::{self, Layout, PIECE_BYTES, Piece};
 use crate::object_storage::backup_format::manifest::Manifest;
 use crate::object_storage::destination::Destination;
-use crate::object_storage::repository::{Repository, Sizes, Unusable};
+use crate::object_storage::repository::{Found, Repository, Sizes, Unusable};
 use crate::shards::caller::Caller;
 
 /// The time between full checks. It is below an hour, so that every hourly backup does one.
@@ -63,6 +63,17 @@ fn is_check_due(checked_ms: u64, now_ms: u64, backups: u64) -> bool {
     now_ms.abs_diff(checked_ms) >= minutes * 60_000
 }
 
+/// Fails if the newest backup is encrypted, for a node without keys. Its setting was probably lost by mistake.
+async fn check_not_encrypted(repository: &Repository, jobs: &Backups) -> Result<()> {
+    let lineage = [&jobs.ancestors[..], &[jobs.cluster]].concat();
+    let newest = repository.newest(&lineage).await?;
+    newest.map(Found::check_key).transpose().context(
+        "a backup in clear text must not follow encrypted ones: put `backup.encryption_keys_file` back on every \
+         node, or use a new `backup.url`",
+    )?;
+    Ok(())
+}
+
 impl Plan {
     pub(super) async fn of(
         repository: &Repository,
@@ -86,6 +97,9 @@ impl Plan {
             Some(last) => repository.read(cluster, last.backup.clone()).await?,
             None => None,
         };
+        if layout.key.is_none() && found.as_ref().is_none_or(|it| it.manifest.is_err()) {
+            check_not_encrypted(repository, jobs).await?;
+        }
         let (previous, missing_key) = match found.map(|it| it.manifest).transpose() {
             Ok(previous) => (previous, None),
             Err(error) => (None, error.downcast().ok()),

@@ -18,10 +18,11 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use logstore::reads::ReadError;
 use tokio::time::{Instant, sleep};
 
+use super::automatic::Automatic;
 use super::cleanup::Cleanup;
 use super::contents::{Kind, List};
 use super::erasures::Stored;
-use super::expiry::Policy;
+use super::expiry::{Class, Policy};
 use super::plan::Plan;
 use super::schedule::Schedule;
 use super::upload::media::MediaUpload;
@@ -89,7 +90,12 @@ pub(crate) fn start(
             ownership: &runner.ownership,
             metrics: &runner.metrics,
         };
-        tokio::join!(runner.run(), schedule.run());
+        let automatic = Automatic {
+            caller: &runner.caller,
+            destination: &runner.destination,
+            ownership: &runner.ownership,
+        };
+        tokio::join!(runner.run(), schedule.run(), automatic.run());
     });
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().thread_name("backup-io").build()?;
@@ -336,7 +342,9 @@ impl Runner {
             keep_hourly: self.destination.keep_hourly,
             keep_daily: self.destination.keep_daily,
             max_age_s: job.max_age_s,
+            has_schedule: self.destination.interval_s > 0,
         };
+        let policy = policy.for_class(Class::of(&job.backup, &job.label));
         let mut cleanup = Cleanup::new(&self.caller, upload.repository, job, jobs);
         let has_media = self.destination.included_media(&self.caller).is_some();
         let is_full_check = upload.plan.base.is_none();
@@ -347,6 +355,9 @@ impl Runner {
         // The data of an expired backup counts as present until its objects are gone.
         if !is_full_check || cleanup.sweep(jobs.cluster).await.map_err(warn).is_err() {
             return Ok(None);
+        }
+        for ancestor in cleanup.replaced() {
+            cleanup.sweep(*ancestor).await.unwrap_or_else(warn);
         }
         Ok(cleanup.oldest_ms().await.map_err(warn).unwrap_or_default())
     }

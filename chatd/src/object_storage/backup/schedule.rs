@@ -12,13 +12,13 @@ use chatd_core::schema::command::backup::{BackupJob, BackupStep, Backups};
 use tokio::time::{Instant, sleep};
 
 use super::contents::Kind;
+use super::expiry::Class;
 use super::plan;
 use super::upload::Pace;
 use super::verify::{self, Verification};
 use crate::base::clock;
 use crate::object_storage::backup_format::encryption::BackupKeyError;
 use crate::object_storage::backup_format::layout::without_secrets;
-use crate::object_storage::backup_format::manifest;
 use crate::object_storage::backup_jobs;
 use crate::object_storage::destination::Destination;
 use crate::object_storage::ownership::Ownership;
@@ -190,7 +190,7 @@ impl Schedule<'_> {
     /// Takes a backup that expires no other. After recorded damage, it uploads what is marked or missing.
     async fn repair(&self) -> Result<()> {
         let number = loop {
-            let backup = manifest::new_id(clock::now().unix_ms, rand::random());
+            let backup = Class::Requested.new_id();
             let job = BackupJob {
                 label: format!("repair-{backup}"),
                 backup,

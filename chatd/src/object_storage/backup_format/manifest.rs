@@ -117,7 +117,7 @@ pub(in crate::object_storage) fn rfc3339(unix_ms: u64) -> String {
 }
 
 impl Manifest {
-    pub(in crate::object_storage) fn summary(self) -> Summary {
+    pub(crate) fn summary(self) -> Summary {
         Summary {
             shards: self.shard_count(),
             bytes: self.bytes(),

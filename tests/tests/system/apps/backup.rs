@@ -1,9 +1,10 @@
 //! Tests online backups and restores with real nodes, in a folder and on a real S3 server. The settings
 //! and commands come from `docs/operations/backup.md`.
 
-mod bucket;
+mod automatic;
 mod copies;
 mod damage;
+mod destination;
 mod encryption;
 mod erasures;
 mod fixture;
@@ -18,6 +19,8 @@ mod promotion;
 mod removals;
 mod retention;
 mod split;
+mod times;
+mod versions;
 
 use std::{
     fs, io,

@@ -8,15 +8,18 @@ mod content;
 mod procedures;
 mod site;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use chat_tests::wait::until;
 use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 use self::{content::Content, site::Site};
 
 /// The seed that runs unless `CHAT_LIFECYCLE_SEED` names another.
 const SEED: u64 = 1;
+/// A restore repeats the mutes and bans of this time before its backup, which changes when they began.
+const REPEATED_BEFORE_BACKUP: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Procedure {
@@ -112,12 +115,16 @@ fn no_procedure_changes_what_users_read() -> Result<()> {
     let site = Site::start(&mut random)?;
     // The restore erases a second user.
     let content = Content::fill(&site, &mut random, order.len() + 1)?;
+    let filled = Instant::now();
     let mut life = Life {
         site,
         content,
         random,
     };
     life.set_ample_retention()?;
+    until("the mutes and bans are old enough", || {
+        filled.elapsed() > REPEATED_BEFORE_BACKUP
+    });
     for procedure in order {
         println!("{:>4} s: {procedure:?}", start.elapsed().as_secs());
         life.run(procedure)

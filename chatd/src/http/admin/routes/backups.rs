@@ -16,25 +16,28 @@ use chat_proto::error::{Code, Refusal};
 use chatd_core::base::level::Feature;
 use chatd_core::schema::command::backup::{self, EndBackupJob, JobKind, Role};
 
-use crate::base::clock;
 use crate::http::admin::error::ApiError;
 use crate::http::admin::left_behind;
 use crate::http::admin::state::Admin;
+use crate::object_storage::backup::expiry::Class;
 use crate::object_storage::backup::plan;
-use crate::object_storage::backup::selection::NoSuchBackup;
+use crate::object_storage::backup::selection::{Ambiguous, NoSuchBackup};
 use crate::object_storage::backup::{download::MISSING_MEDIA, removals::UNREPEATED};
 use crate::object_storage::backup_format::encryption::BackupKeyError;
-use crate::object_storage::backup_format::manifest::{self, Summary};
+use crate::object_storage::backup_format::manifest::{self, Manifest, Summary};
 use crate::object_storage::backup_jobs;
 use crate::object_storage::destination::Destination;
 use crate::object_storage::ownership::READ_ONLY;
 use crate::object_storage::repository::Found;
+use crate::settings::backup_time::InvalidTime;
 use crate::shards::caller::Caller;
 
 /// The time for reading the destination. It stays below the timeout of the port.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// The status does not depend on the destination, so it waits only this long for it.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a request waits for an automatic backup to end, before it is refused as it would be for any other job.
+const AUTOMATIC_WAIT: Duration = Duration::from_secs(3);
 
 /// Lists the backups in the destination.
 #[utoipa::path(get, path = "/v1/backups", responses(
@@ -64,6 +67,27 @@ pub(super) async fn list_backups(
     Ok(Json(listing))
 }
 
+/// Returns the backup that a restore would choose.
+#[utoipa::path(get, path = "/v1/backups/{id}", params(("id" = String, Path, description = "The backup's ID, `latest`, or an RFC 3339 time.")), responses(
+    (status = OK, description = "The backup.", body = Backup),
+    (status = BAD_REQUEST, description = "The time is not valid.", body = String),
+    (status = NOT_FOUND, description = "No backup has this ID, or began by this time.", body = String),
+    (status = CONFLICT, description = "`backup.url` is not set, or holds the backups of several clusters.", body = String),
+    (status = BAD_GATEWAY, description = "The destination cannot be read.", body = String),
+))]
+pub(super) async fn find_backup(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<Backup>, ApiError> {
+    let destination = destination(&admin)?;
+    let found = read(async { destination.open()?.find(&id).await }).await?;
+    Ok(Json(shown_backup(Found {
+        cluster: found.cluster,
+        id: found.id,
+        manifest: found.manifest.map(Manifest::summary),
+    })))
+}
+
 /// Starts a backup, and returns at once.
 #[utoipa::path(post, path = "/v1/backups", request_body = BackupRequest, responses(
     (status = OK, description = "The job.", body = BackupJob),
@@ -81,16 +105,15 @@ pub(super) async fn create_backup(
         ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, text)
     })?;
     let destination = destination(&admin)?;
-    let options = plan::options(destination, &caller(&admin)?);
+    let caller = caller(&admin)?;
+    backup_jobs::after_automatic(&caller, AUTOMATIC_WAIT).await;
+    let options = plan::options(destination, &caller);
     let job = backup::BackupJob {
         options: options.map_err(|error| conflict(format!("{error:#}")))?,
         label: request.label,
         keep_last: request.keep_last.unwrap_or(destination.keep_last),
         max_age_s: request.max_age_s.unwrap_or(destination.max_age_s),
-        ..job(
-            JobKind::Create,
-            manifest::new_id(clock::now().unix_ms, rand::random()),
-        )
+        ..job(JobKind::Create, Class::Requested.new_id())
     };
     begin(&admin, job).await
 }
@@ -139,11 +162,18 @@ pub(super) async fn backup_status(
     report.kept_files_ms = Some(standing.provenance.kept_files_ms)
         .filter(|it| *it > 0 && report.role != ClusterRole::Copy);
     let is_read_only = ownership.is_read_only(ownership.backups.as_ref(), &caller);
-    // The operator starts a new cluster's first backup if this report names no other cluster.
-    let (is_read_only, _) = tokio::join!(
+    let inspection = async {
+        if let Some(destination) = admin.backups.get() {
+            admin.backup_inspection.refresh(destination, &jobs).await;
+        }
+    };
+    let (is_read_only, ..) = tokio::join!(
         tokio::time::timeout(STATUS_TIMEOUT, is_read_only),
         tokio::time::timeout(STATUS_TIMEOUT, ownership.surveyed()),
+        tokio::time::timeout(STATUS_TIMEOUT, inspection),
     );
+    report.destination = admin.backup_inspection.state(&jobs);
+    report.interval_s = (admin.backups.get()).map_or(0, |it| it.active_interval_s(&caller));
     let neighbours = ownership.neighbours.load_full();
     report.read_only = matches!(is_read_only, Ok(Ok(true))).then(|| READ_ONLY.to_owned());
     let hex = |cluster: &u64| format!("{cluster:016x}");
@@ -172,8 +202,9 @@ pub(super) async fn backup_status(
 }
 
 /// Starts to verify a backup, and returns at once.
-#[utoipa::path(post, path = "/v1/backups/{id}/verify", params(("id" = String, Path, description = "The backup's ID, or `latest` for this cluster's newest.")), responses(
+#[utoipa::path(post, path = "/v1/backups/{id}/verify", params(("id" = String, Path, description = "The backup's ID, an RFC 3339 time, or `latest` for this cluster's newest.")), responses(
     (status = OK, description = "The job.", body = BackupJob),
+    (status = BAD_REQUEST, description = "The time is not valid.", body = String),
     (status = NOT_FOUND, description = "No backup has this ID.", body = String),
     (status = CONFLICT, description = "Another job runs, `backup.url` is not set, or the backup's key is missing.", body = String),
     (status = BAD_GATEWAY, description = "The destination cannot be read.", body = String),
@@ -184,7 +215,9 @@ pub(super) async fn verify_backup(
     Path(id): Path<String>,
 ) -> Result<Json<BackupJob>, ApiError> {
     let destination = destination(&admin)?;
-    let jobs = backup_jobs::read(&caller(&admin)?).await.map_err(refused)?;
+    let caller = caller(&admin)?;
+    backup_jobs::after_automatic(&caller, AUTOMATIC_WAIT).await;
+    let jobs = backup_jobs::read(&caller).await.map_err(refused)?;
     let chosen = async {
         let repository = destination.open()?;
         // The job fails for a backup that has vanished, so that the status shows the loss.
@@ -228,6 +261,7 @@ pub(super) async fn delete_backup(
         return Ok(Json(shown_job(ended.job.unwrap_or_default())));
     }
     let destination = destination(&admin)?;
+    backup_jobs::after_automatic(&caller, AUTOMATIC_WAIT).await;
     // A failed backup or deletion has left objects and no manifest.
     let mut known = jobs.last_attempt.iter().chain(&jobs.job);
     let has_failed =
@@ -253,7 +287,7 @@ pub(super) async fn delete_backup(
     begin(&admin, job(JobKind::Delete, id)).await
 }
 
-/// Records that the backups in earlier destinations are deleted, so that erasures can become `complete`.
+/// Records that the data in earlier destinations, in earlier media storage and on removed disks is deleted, so that erasures can become `complete`.
 #[utoipa::path(delete, path = "/v1/earlier-backups", responses(
     (status = OK, description = "The jobs.", body = BackupStatus),
     (status = CONFLICT, description = "The cluster is not finalized, is a copy or has no verified backup, or `restore.url` still holds backups.", body = String),
@@ -368,7 +402,14 @@ pub(super) async fn read<T>(
             ErrorCode::NotFound,
             error.to_string(),
         )),
-        Ok(Err(error)) if error.is::<BackupKeyError>() => Err(conflict(format!("{error:#}"))),
+        Ok(Err(error)) if error.is::<InvalidTime>() => Err(ApiError::new(
+            StatusCode::BAD_REQUEST,
+            ErrorCode::InvalidRequest,
+            error.to_string(),
+        )),
+        Ok(Err(error)) if error.is::<BackupKeyError>() || error.is::<Ambiguous>() => {
+            Err(conflict(format!("{error:#}")))
+        }
         Ok(Err(error)) => Err(failed(format!("{error:#}"))),
         Err(_) => Err(failed(
             "the destination in `backup.url` does not answer in time".into(),

@@ -10,6 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use chat_admin::ClusterRole;
 use chat_tests::{
+    bucket::Bucket,
     members::{Members, admin, advises},
     node::{Node, Options},
     programs::copy_directory,
@@ -18,9 +19,7 @@ use chat_tests::{
 use serde_json::json;
 
 use super::{
-    REPLACEMENT, SHORT_LEASE, UNRELATED,
-    bucket::Bucket,
-    erase, files_below, last_success,
+    REPLACEMENT, SHORT_LEASE, UNRELATED, erase, files_below, last_success,
     manual::{Manual, with_settings},
     media::upload,
     with_api,

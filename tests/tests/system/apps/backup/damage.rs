@@ -5,15 +5,14 @@ use std::{fs, path::PathBuf};
 use anyhow::{Result, ensure};
 use chat_admin::BootstrapRequest;
 use chat_tests::{
+    bucket::Bucket,
     members::{Members, admin, eventually},
     node::{Node, all_ready},
     wait::{TIMEOUT, until},
 };
 
 use super::{
-    KEY,
-    bucket::Bucket,
-    erase, files_below,
+    KEY, erase, files_below,
     integrity::corrupt,
     last_success,
     manual::{Manual, with_settings},

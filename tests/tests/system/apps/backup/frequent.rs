@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use chat_tests::{
+    bucket::Bucket,
     members::{Members, admin},
     node::Node,
     wait::until,
@@ -9,7 +10,6 @@ use chat_tests::{
 use serde_json::Value;
 
 use super::{
-    bucket::Bucket,
     erase, last_success,
     manual::{Manual, with_settings},
     media::upload,
@@ -80,7 +80,7 @@ async fn the_requests_of_a_backup_follow_what_changed_until_damage_is_found() ->
 async fn daily_backups_stay_when_a_request_has_its_own_policy() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);
-    let (bucket, node, _) = start(&members, &manual.settings("Frequent backups"))?;
+    let (bucket, node, _) = start(&members, &manual.settings("Expire and delete backups"))?;
     manual.run(&node, CREATE)?;
     let (id, path) = (
         last_success(&node).await?.backup,

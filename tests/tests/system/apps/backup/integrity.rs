@@ -110,11 +110,9 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
     manual.fails(&node, &delete, 1, &format!("delete backup {backup}"))?;
     advises(&node, &["was not deleted", &delete])?;
     manual.run(&node, &format!("chatctl backup delete {backup}"))?;
-    ensure!(
-        !manual
-            .run(&node, "chatctl cluster status")?
-            .contains("cause")
-    );
+    let status = manual.run(&node, "chatctl cluster status")?;
+    ensure!(!status.contains("was not deleted"), "{status}");
+    ensure_contains!(status, "backup.url", &newest);
 
     // Nothing has vanished from a new destination.
     manual.run(&node, "chatctl backup create")?;

@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Result, ensure};
 use chat_tests::{
+    bucket::Bucket,
     http,
     node::Node,
     programs::copy_directory,
@@ -12,7 +13,7 @@ use chat_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{bucket::Bucket, erase, files_below};
+use super::{erase, files_below};
 use crate::apps::backend::{Api, admin, one_node, three_nodes};
 use crate::apps::json_client::User;
 

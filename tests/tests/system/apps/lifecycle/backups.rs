@@ -117,7 +117,7 @@ impl Life {
         );
         if site.run(&receipt)?[0]["stage"] == "purged" {
             let job = site.run("backup create --keep-last 1")?.remove(0);
-            // The policy does not expire the backups of the cluster that this one was restored from.
+            // That leaves the automatic backups, and those of a replaced cluster until a verification.
             for backup in site.run("backup list")? {
                 if backup["id"] != *text(&job["backup"]) {
                     site.run(&format!("backup delete {}", text(&backup["id"])))?;

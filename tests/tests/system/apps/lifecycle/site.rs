@@ -99,7 +99,7 @@ impl Site {
         if self.is_restored {
             options = options.set(&[&self.setting("restore.url", "backups")]);
         }
-        options.set(&[
+        options.with_automatic_backups().set(&[
             &format!("api.listen={}", self.apis[slot]),
             &self.setting("api.signing_key_file", "signing.pem"),
             &self.setting("backup.url", "backups"),

@@ -11,26 +11,36 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use chat_objects::{Objects, StoreOptions};
 
+/// The content of a bucket, its requests and its faults.
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) objects: BTreeMap<String, Vec<u8>>,
+pub struct State {
+    /// The objects by their keys.
+    pub objects: BTreeMap<String, Vec<u8>>,
     /// The method, or LIST, and the key or prefix.
-    pub(super) requests: Vec<String>,
-    pub(super) is_locked: bool,
+    pub requests: Vec<String>,
+    /// The bytes in the bodies of all requests.
+    pub uploaded_bytes: usize,
+    /// The bytes in the bodies of all responses.
+    pub downloaded_bytes: usize,
+    /// Whether existing objects can be neither deleted nor overwritten.
+    pub is_locked: bool,
     /// A folder for which every request is refused.
-    pub(super) denied: Option<&'static str>,
+    pub denied: Option<&'static str>,
     /// The status with which a listing of versions fails.
-    pub(super) versions_status: Option<u16>,
+    pub versions_status: Option<u16>,
 }
 
+/// A handle to a bucket.
 #[derive(Clone, Default)]
-pub(super) struct Bucket(Arc<Mutex<State>>);
+pub struct Bucket(Arc<Mutex<State>>);
 
 impl Bucket {
     /// Starts to serve, and returns the settings of a node that backs up to the bucket.
-    pub(super) fn serve(&self, key_file: &Path) -> Result<[String; 4]> {
+    ///
+    /// # Errors
+    /// If no port is free.
+    pub fn serve(&self, key_file: &Path) -> Result<[String; 4]> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let (address, bucket) = (listener.local_addr()?, self.clone());
         thread::spawn(move || {
@@ -47,12 +57,16 @@ impl Bucket {
         ])
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap()
+    /// Locks the state. The bucket answers no request meanwhile.
+    ///
+    /// # Panics
+    /// If a thread has panicked with the lock.
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("no thread has panicked")
     }
 
     /// The keys that contain a text.
-    pub(super) fn keys(&self, with: &str) -> Vec<String> {
+    pub fn keys(&self, with: &str) -> Vec<String> {
         let state = self.state();
         state
             .objects
@@ -73,6 +87,7 @@ impl Bucket {
                 .find_map(|it| it.strip_prefix("content-length: "));
             let mut body = vec![0; length.unwrap_or("0").parse()?];
             reader.read_exact(&mut body)?;
+            self.state().uploaded_bytes += body.len();
             let (status, body) = self.state().answer(words[0], words[1], body);
             let head = format!(
                 "HTTP/1.1 {status} -\r\nContent-Length: {}\r\nETag: \"1\"\r\n\
@@ -80,6 +95,7 @@ impl Bucket {
                 body.len()
             );
             let body = if words[0] == "HEAD" { &[] } else { &body[..] };
+            self.state().downloaded_bytes += body.len();
             stream.write_all(&[head.as_bytes(), body].concat())?;
         }
     }
@@ -127,23 +143,4 @@ impl State {
         let rows = String::from_iter(BTreeSet::from_iter(rows));
         format!("<ListBucketResult>{rows}</ListBucketResult>")
     }
-}
-
-#[tokio::test]
-async fn only_a_denied_or_unsupported_listing_can_mean_that_a_bucket_has_no_versions() -> Result<()>
-{
-    let bucket = Bucket::default();
-    let settings = bucket.serve(Path::new("unused"))?;
-    let options = StoreOptions {
-        endpoint: settings[1].split_once('=').map(|it| it.1.to_owned()),
-        access_key_id: Some("key".into()),
-        secret_access_key: Some("secret".into()),
-        ..StoreOptions::default()
-    };
-    let objects = Objects::open(&"s3://bucket".parse()?, &options)?;
-    for (status, has_none) in [(403, true), (501, true), (503, false), (429, false)] {
-        bucket.state().versions_status = Some(status);
-        assert_eq!(objects.old_versions("").await.is_ok(), has_none, "{status}");
-    }
-    Ok(())
 }
