@@ -60,6 +60,8 @@ enum Suite {
     Rewrites(rows::rewrites::Plan),
     /// Backs up three loaded nodes, backs them up again, and restores them.
     Backup(rows::backup::Plan),
+    /// The CPU, requests and bytes of automatic backups, under load and when idle.
+    BackupSchedule(rows::backup_schedule::Plan),
     /// Measures unit costs, and computes the cluster for a large workload: see docs/operations/capacity.md.
     Capacity(capacity::Plan),
     /// The waits of the Rust client on a slow network that changes or blocks UDP.
@@ -114,6 +116,7 @@ fn main() -> Result<()> {
         Suite::Engines(plan) => runtime.block_on(engines::run(&plan)),
         Suite::Membership(plan) => runtime.block_on(rows::membership::run(&plan)),
         Suite::Backup(plan) => runtime.block_on(rows::backup::run(&plan)),
+        Suite::BackupSchedule(plan) => runtime.block_on(rows::backup_schedule::run(&plan)),
         Suite::Rewrites(plan) => runtime.block_on(rows::rewrites::run(&plan)),
         Suite::Split(plan) => runtime.block_on(rows::split::run(&plan)),
         Suite::Capacity(plan) => runtime.block_on(capacity::run(&plan)),

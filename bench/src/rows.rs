@@ -1,6 +1,7 @@
 //! The rows of docs/internals/benchmarks.md, one file each.
 
 pub(crate) mod backup;
+pub(crate) mod backup_schedule;
 pub(crate) mod connections;
 pub(crate) mod corpus;
 pub(crate) mod directory;
