@@ -1,11 +1,11 @@
 //! The buckets of a cluster: the backup schedule, the restore of a backup, and media files.
 
-use chat_admin::BackupVerification;
+use chat_admin::{Backup, BackupJobState, BackupVerification};
 use serde_json::{Value, json};
 
 use crate::{
     apps::{config, mounted_at},
-    fake::{World, merge},
+    fake::{World, buckets::Stored, merge, text},
     rig::{Rig, named},
 };
 
@@ -32,6 +32,42 @@ async fn daily(fields: Value) -> Rig {
     let mut backup = json!({"destination": bucket("backups"), "schedule": "0 2 * * *"});
     merge(&mut backup, &fields);
     with_keys(json!({"backup": backup})).await
+}
+
+impl World {
+    /// Ends the running job. Without an error, the destination of a node gets the backup if it answers.
+    pub(crate) fn end_backup(&mut self, error: Option<&str>) {
+        let pod = self
+            .processes
+            .values()
+            .next()
+            .expect("a node runs")
+            .pod
+            .clone();
+        let mut job = self.backups.job.take().expect("a backup has started");
+        job.ended_ms = Some(self.now.as_millisecond().unsigned_abs());
+        let listing = self.list_backups(&pod);
+        job.error = error.map(str::to_owned).or_else(|| listing.err());
+        job.state = BackupJobState::Failed;
+        if job.error.is_none() {
+            job.state = BackupJobState::Succeeded;
+            let backup = Backup {
+                id: job.backup.clone(),
+                label: job.label.clone(),
+                created_ms: job.started_ms,
+                ..Backup::default()
+            };
+            let url = text(&self.settings(&pod)["backup"]["url"]).to_owned();
+            let key = self.backup_key(&pod);
+            self.buckets
+                .entry(url)
+                .or_default()
+                .push(Stored { backup, key });
+            self.backups.last_success = Some(job.clone());
+        }
+        self.backups.last_attempt = Some(job.clone());
+        self.backups.job = Some(job);
+    }
 }
 
 pub(crate) async fn end_backup(rig: &mut Rig, error: Option<&str>) {

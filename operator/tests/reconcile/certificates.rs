@@ -1,14 +1,23 @@
 //! `Ready` and `TLSReady` describe what clients get.
 
-use k8s_openapi::jiff::SignedDuration;
-use serde_json::json;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use rcgen::{CertificateParams, KeyPair};
+use serde_json::{Value, json};
 
-use crate::{
-    fake::{World, certificates::secret},
-    rig::Rig,
-};
+use crate::{fake::World, rig::Rig};
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
+
+/// A TLS Secret.
+pub(crate) fn secret(expiry: Timestamp, has_its_key: bool) -> Value {
+    let [key, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    params.not_after = time::OffsetDateTime::from_unix_timestamp(expiry.as_second()).unwrap();
+    let certificate = params.self_signed(&key).unwrap().pem();
+    let key = if has_its_key { key } else { other }.serialize_pem();
+    json!({"data": {"tls.crt": BASE64_STANDARD.encode(certificate), "tls.key": BASE64_STANDARD.encode(key)}})
+}
 
 #[tokio::test]
 async fn a_renewal_with_a_wrong_key_stops_no_pod_and_an_expired_certificate_is_not_ready() {

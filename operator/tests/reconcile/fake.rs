@@ -8,7 +8,7 @@ pub(crate) mod api;
 #[path = "fake/buckets.rs"]
 pub(crate) mod buckets;
 #[path = "fake/certificates.rs"]
-pub(crate) mod certificates;
+mod certificates;
 #[path = "fake/chatd.rs"]
 pub(crate) mod chatd;
 #[path = "fake/controllers.rs"]

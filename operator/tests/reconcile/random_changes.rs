@@ -9,7 +9,8 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 use serde_json::{Value, json};
 
 use crate::{
-    fake::{World, certificates, merge, text},
+    certificates,
+    fake::{World, merge, text},
     rig::Rig,
 };
 

@@ -29,12 +29,12 @@ impl World {
         Some((secret, data))
     }
 
-    fn backup_key(&self, pod: &Key) -> Value {
+    pub(crate) fn backup_key(&self, pod: &Key) -> Value {
         let secret = self.mounted(pod, "backup-encryption");
         secret.map_or_default(|(_, data)| data["keys"].clone())
     }
 
-    pub(super) fn list_backups(&self, pod: &Key) -> Result<Backups, String> {
+    pub(crate) fn list_backups(&self, pod: &Key) -> Result<Backups, String> {
         if let Some(listing) = &self.destination {
             return listing.clone();
         }
@@ -98,39 +98,5 @@ impl World {
             ..BackupJob::default()
         });
         self.backups.last_attempt = self.backups.job.clone();
-    }
-
-    /// Ends the running job. Without an error, the destination of a node gets the backup if it answers.
-    pub(crate) fn end_backup(&mut self, error: Option<&str>) {
-        let pod = self
-            .processes
-            .values()
-            .next()
-            .expect("a node runs")
-            .pod
-            .clone();
-        let mut job = self.backups.job.take().expect("a backup has started");
-        job.ended_ms = Some(self.now.as_millisecond().unsigned_abs());
-        let listing = self.list_backups(&pod);
-        job.error = error.map(str::to_owned).or_else(|| listing.err());
-        job.state = BackupJobState::Failed;
-        if job.error.is_none() {
-            job.state = BackupJobState::Succeeded;
-            let backup = Backup {
-                id: job.backup.clone(),
-                label: job.label.clone(),
-                created_ms: job.started_ms,
-                ..Backup::default()
-            };
-            let url = text(&self.settings(&pod)["backup"]["url"]).to_owned();
-            let key = self.backup_key(&pod);
-            self.buckets
-                .entry(url)
-                .or_default()
-                .push(Stored { backup, key });
-            self.backups.last_success = Some(job.clone());
-        }
-        self.backups.last_attempt = Some(job.clone());
-        self.backups.job = Some(job);
     }
 }

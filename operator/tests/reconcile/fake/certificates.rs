@@ -3,20 +3,10 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chat_admin::{CertificateReport, CertificateState};
 use k8s_openapi::jiff::Timestamp;
-use rcgen::{CertificateParams, KeyPair};
-use serde_json::{Value, json};
+use rcgen::KeyPair;
+use serde_json::Value;
 
 use super::{Key, World, text};
-
-/// A TLS Secret.
-pub(crate) fn secret(expiry: Timestamp, has_its_key: bool) -> Value {
-    let [key, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
-    let mut params = CertificateParams::default();
-    params.not_after = time::OffsetDateTime::from_unix_timestamp(expiry.as_second()).unwrap();
-    let certificate = params.self_signed(&key).unwrap().pem();
-    let key = if has_its_key { key } else { other }.serialize_pem();
-    json!({"data": {"tls.crt": BASE64_STANDARD.encode(certificate), "tls.key": BASE64_STANDARD.encode(key)}})
-}
 
 /// The expiry of a pair that a node would load.
 fn load(data: &Value) -> Option<Timestamp> {
