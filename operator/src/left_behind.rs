@@ -5,7 +5,6 @@ use kube::ResourceExt as _;
 
 use crate::{
     cluster::Cluster,
-    crd::ReclaimPolicy,
     observed::Observed,
     plan::{Operation, Step},
     validate::{Finding, Verdict},
@@ -32,14 +31,19 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<RemovedDisks
     (wanted.disks != *known).then_some(wanted)
 }
 
-/// The condition `DataLeftBehind`, or `None` while that is unknown or the operator is about to delete the claims.
+/// The condition `DataLeftBehind`, or `None` while that is unknown or a scale-in runs.
 pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, step: &Step) -> Option<Verdict> {
     let report = observed.backups.as_ref()?;
-    let deletes = cluster.spec.storage.reclaim.on_scale_in == ReclaimPolicy::Delete;
-    let is_scaling_in = step.operation == Some(Operation::ScalingIn);
     let claims = claims(cluster, observed);
-    if observed.placement.is_none()
-        || (deletes && is_scaling_in)
+    // The claim of a node that is still leaving must not be deleted.
+    let is_leaving = observed
+        .placement
+        .as_ref()?
+        .nodes
+        .iter()
+        .any(|it| it.leaving);
+    if is_leaving
+        || step.operation == Some(Operation::ScalingIn)
         || (claims.is_empty() && due(cluster, observed).is_some())
     {
         return None;

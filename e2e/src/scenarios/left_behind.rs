@@ -41,12 +41,15 @@ pub(super) fn scale_in(harness: &mut Harness) -> Result<()> {
 
     let backend = as_backend(&chat)?;
     let erasure = chat.chatctl(&format!(
-        "--json user erase frank --messages --yes {backend}"
+        "--output json user erase frank --messages --yes {backend}"
     ))?;
     let id = serde_json::from_str::<Value>(&erasure)?["id"].take();
     let wait_for = |stage: &str| {
         eventually(&format!("the erasure to be {stage}"), || {
-            let receipt = chat.chatctl(&format!("--json user receipt {} {backend}", text(&id)))?;
+            let receipt = chat.chatctl(&format!(
+                "--output json user receipt {} {backend}",
+                text(&id)
+            ))?;
             ensure!(
                 serde_json::from_str::<Value>(&receipt)?["stage"] == stage,
                 "{receipt}"

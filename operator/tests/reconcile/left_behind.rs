@@ -12,8 +12,10 @@ const REMOVED: [&str; 2] = ["data-chat-3", "data-chat-4"];
 
 async fn with_retained_claims() -> Rig {
     let mut rig = Rig::with(json!({"replicas": 5})).await;
-    rig.change(json!({"replicas": 3, "storage": {"reclaim": {"onScaleIn": "Retain"}}}))
-        .await;
+    rig.set(&json!({"replicas": 3, "storage": {"reclaim": {"onScaleIn": "Retain"}}}));
+    rig.until_step("StoppingPods").await;
+    assert!(!rig.has_event("ErasuresWait", "Delete them"));
+    rig.settle().await;
     rig
 }
 
