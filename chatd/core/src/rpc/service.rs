@@ -135,6 +135,8 @@ impl Call {
                     Some(
                         BackupStep::RemovedDisks(_)
                         | BackupStep::MediaFound(_)
+                        | BackupStep::SameMedia(_)
+                        | BackupStep::MediaSearched(_)
                         | BackupStep::FirstUpload(()),
                     ),
             })

@@ -326,6 +326,8 @@ pub(crate) fn update(
             places::set_disks(shard, &disks.names, changes)?;
         }
         (Some(BackupStep::MediaFound(found)), _) => places::set_media(shard, found, changes)?,
+        (Some(BackupStep::SameMedia(same)), _) => places::add_name(shard, *same, changes)?,
+        (Some(BackupStep::MediaSearched(it)), _) => places::end_search(shard, *it, changes)?,
         (Some(BackupStep::FirstUpload(())), _) => places::note_upload(shard, changes)?,
         _ => {}
     }

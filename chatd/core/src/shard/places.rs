@@ -4,7 +4,7 @@ use chat_proto::error::Code;
 
 use super::changes::Changes;
 use crate::replication::store::{Key, ReadRows, Unreadable};
-use crate::schema::command::places::{MediaFound, MediaPlace, Places};
+use crate::schema::command::places::{MediaFound, MediaPlace, MediaSearched, Places, SameMedia};
 use crate::schema::rows::family;
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::view::{Stepped, View, refuse};
@@ -14,6 +14,8 @@ const MAX_DISK_NAME_BYTES: usize = 253;
 /// Older places go unnamed and a longer URL is shortened, so that all fit into one row.
 const MAX_EARLIER_PLACES: usize = 5;
 const MAX_URL_BYTES: usize = 500;
+/// The most further names of one storage. The oldest gives way.
+const MAX_OTHER_NAMES: usize = 48;
 
 // The first bytes of sub-keys in the settings family.
 const PLACES: u8 = 0x25;
@@ -50,11 +52,11 @@ pub(super) fn set_disks(shard: &View<'_>, names: &[String], changes: &mut Change
         return refuse(Code::InvalidArgument, limits);
     }
     let places = shard.load(&key())?.unwrap_or_default();
-    put_with_disks(places, names, shard.context.ts_ms, changes);
+    put_with_disks(places, names, changes);
     Ok(())
 }
 
-fn put_with_disks(mut places: Places, names: &[String], now_ms: u64, changes: &mut Changes) {
+fn put_with_disks(mut places: Places, names: &[String], changes: &mut Changes) {
     let old_count = std::mem::take(&mut places.disk_count);
     for name in names {
         changes.put(disk_key(places.disk_count), name);
@@ -62,11 +64,6 @@ fn put_with_disks(mut places: Places, names: &[String], now_ms: u64, changes: &m
     }
     for index in places.disk_count..old_count {
         changes.delete(disk_key(index));
-    }
-    if names.is_empty() {
-        places.disks_left_ms = 0;
-    } else if old_count == 0 {
-        places.disks_left_ms = now_ms;
     }
     changes.put(key(), &places);
 }
@@ -83,6 +80,17 @@ pub(super) fn set_media(
     if *digest == 0 && places.media.is_some() {
         return Ok(());
     }
+    let old_digest = places.media.as_ref().map_or(0, |it| it.digest);
+    if found.replaces.is_some_and(|it| it != old_digest) {
+        return Ok(());
+    }
+    if old_digest != *digest {
+        places.previous_names = std::mem::take(&mut places.other_names);
+        places.previous_names.push(old_digest);
+        places.has_moved |= old_digest != 0;
+        places.probe = found.probe;
+    }
+    places.needs_search = found.needs_search;
     let old = places.media.replace(MediaPlace {
         digest: *digest,
         url: url[..url.floor_char_boundary(MAX_URL_BYTES)].to_owned(),
@@ -102,6 +110,51 @@ pub(super) fn set_media(
     Ok(())
 }
 
+/// Records that the last move has only changed the name of the storage.
+pub(super) fn add_name(shard: &View<'_>, same: SameMedia, changes: &mut Changes) -> Stepped<()> {
+    let places: Option<Places> = shard.load(&key())?;
+    let Some(mut places) = places.filter(|it| it.probe == same.probe) else {
+        return Ok(());
+    };
+    let mut added = vec![same.digest];
+    if places.previous_names.contains(&same.digest) {
+        added = std::mem::take(&mut places.previous_names);
+    }
+    places
+        .earlier_media
+        .retain(|it| !added.contains(&it.digest));
+    if places.earlier_media.is_empty() {
+        places.media_left_ms = 0;
+    }
+    added.retain(|it| !places.is_media(*it));
+    let names = &mut places.other_names;
+    names.extend(added);
+    names.drain(..names.len().saturating_sub(MAX_OTHER_NAMES));
+    changes.put(key(), &places);
+    Ok(())
+}
+
+/// Records the result of the search for every file.
+pub(super) fn end_search(
+    shard: &View<'_>,
+    search: MediaSearched,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let places: Option<Places> = shard.load(&key())?;
+    let Some(mut places) = places.filter(|it| it.needs_search && it.is_media(search.digest)) else {
+        return Ok(());
+    };
+    places.needs_search = false;
+    if search.lacks_files && places.earlier_media.is_empty() {
+        let url = "a `media.url` from before feature level 7".to_owned();
+        places.earlier_media.push(MediaPlace { digest: 0, url });
+        // The time of that move is unknown, so every receipt waits.
+        places.media_left_ms = 1;
+    }
+    changes.put(key(), &places);
+    Ok(())
+}
+
 /// Records that an upload is about to begin.
 pub(super) fn note_upload(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     let mut places: Places = shard.load(&key())?.unwrap_or_default();
@@ -114,7 +167,8 @@ pub(super) fn note_upload(shard: &View<'_>, changes: &mut Changes) -> Stepped<()
 pub(super) fn forget(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     if let Some(mut places) = shard.load::<Places>(&key())? {
         (places.earlier_media, places.media_left_ms) = (Vec::new(), 0);
-        put_with_disks(places, &[], shard.context.ts_ms, changes);
+        places.needs_search = false;
+        put_with_disks(places, &[], changes);
     }
     Ok(())
 }

@@ -50,6 +50,11 @@ fn backups(jobs: &Backups, destination: Option<u64>) -> Option<String> {
 
 fn earlier_media(jobs: &Backups) -> Option<String> {
     let places = jobs.places.as_ref().filter(|it| it.media_left_ms != 0)?;
+    if places.needs_search {
+        let wait = "The media files have moved: keep the earlier storage until the nodes have found every file in the \
+                    new one.";
+        return Some(wait.into());
+    }
     let urls = Vec::from_iter(places.earlier_media.iter().map(|it| it.url.as_str())).join(", ");
     Some(format!(
         "An earlier media storage still holds files ({urls}): unless it is the present storage under another name, or \

@@ -231,10 +231,7 @@ fn check_places(places: &Places, receipt: &mut Receipt) {
     };
     let has_files = places.earlier_media_may_hold(receipt.removed_ms.unwrap_or(purged_ms));
     for (holds, place) in [
-        (
-            places.disks_may_hold(purged_ms),
-            "the disks of removed nodes",
-        ),
+        (places.disk_count != 0, "the disks of removed nodes"),
         (has_files, "the media files in an earlier storage"),
     ] {
         if holds {

@@ -26,18 +26,27 @@ pub(super) enum Verdict {
 pub(super) struct Location {
     /// It has the default value if the node stores no files.
     pub place: MediaPlace,
+    /// The same storage, unless it is in the data directory, which no other node reaches.
+    pub shared: Option<Place>,
     /// The folder of the files in the data directory.
     pub local_files: PathBuf,
     pub verdict: watch::Sender<Verdict>,
     /// Whether shard 0 is known to record that the cluster has files.
     pub has_noted_upload: AtomicBool,
+    /// Whether the storage has replaced another one. It is set before the verdict is `Right`.
+    pub has_moved: AtomicBool,
 }
 
 impl Location {
     pub(super) fn new(settings: &Settings, is_cluster: bool) -> anyhow::Result<Self> {
         let place = Place::of(settings, is_cluster)?;
         Ok(Self {
-            place: place.map(|it| it.record(settings)).unwrap_or_default(),
+            place: place
+                .as_ref()
+                .map(|it| it.record(settings))
+                .unwrap_or_default(),
+            shared: place.filter(|it| it.has_url),
+            has_moved: AtomicBool::new(false),
             local_files: settings.data.join("media/files"),
             verdict: watch::Sender::new(Verdict::Unknown),
             has_noted_upload: AtomicBool::new(false),

@@ -1,9 +1,10 @@
 //! Removes erased users' files that no row names. A restore leaves such files: those that were uploaded after
 //! the backup, those of a lost shard, and those that a copy had to leave to its source. So does a move to a storage
-//! that was filled before an erasure. It also counts the files that a copy has left, before its promotion removes them.
+//! that was filled before a deletion. It also counts the files that a copy has left, before its promotion removes them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -28,11 +29,14 @@ impl Media {
         erased_ms: &BTreeMap<u64, u64>,
     ) -> Result<(), Refusal> {
         // A copy searches for the files of all its erasures when it becomes the owner.
-        if !self.is_on() || *provenance == Provenance::default() || provenance.role().acts_as_copy()
-        {
+        if !self.is_on() || provenance.role().acts_as_copy() {
             return Ok(());
         }
         self.check_location().await?;
+        if *provenance == Provenance::default() && !self.location.has_moved.load(Ordering::Relaxed)
+        {
+            return Ok(());
+        }
         let ownership = &self.ownership;
         let caller = &self.caller;
         let users = erased_ms.keys().copied().collect();

@@ -3,6 +3,9 @@
 //! Shard 0 records that storage. A node with another one neither stores nor deletes files, and takes none for lost,
 //! until it has found every file there and has recorded the move. The leases cannot tell that, because a node writes
 //! them wherever it runs, and a copy need not include them.
+//!
+//! Nodes can reach one storage by different paths or endpoints. So a node writes an object with a random name before it
+//! records a move, and a running node that finds this probe in the previous storage records that both are the same.
 
 use std::{
     fs,
@@ -11,14 +14,16 @@ use std::{
     time::Duration,
 };
 
+use chat_objects::ErrorKind;
 use chat_proto::{error::Refusal, ids::UserId};
 use chatd_core::rpc::service::media::MediaQuery;
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::backup::BackupStep;
 use chatd_core::schema::command::media::{MediaFile, MediaState};
-use chatd_core::schema::command::places::MediaFound;
+use chatd_core::schema::command::places::{MediaFound, MediaSearched, Places, SameMedia};
 use futures_util::{Stream, TryStreamExt as _, future::try_join_all, stream};
-use tokio::time::sleep;
+use object_store::{ObjectStoreExt as _, PutPayload};
+use tokio::time::{Instant, sleep};
 
 use super::Media;
 use super::backend::StoreError;
@@ -29,6 +34,8 @@ use crate::shards::caller::{Caller, unexpected};
 
 /// How often a node compares its storage with the record.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How long after a move the other nodes may still finish uploads in the previous storage.
+const SETTLING: Duration = Duration::from_secs(5);
 /// How often a node looks whether the cluster has been finalized.
 const FINALIZATION_POLL: Duration = Duration::from_millis(200);
 /// The most users whose files are looked up at once. Each has a page of requests in flight.
@@ -36,11 +43,26 @@ const USERS_AT_ONCE: usize = 4;
 /// An operator creates this object in a storage to go on without the files that it lacks.
 const ACCEPT_LOSS: &str = "accept-missing-files";
 
+/// How a node's storage has related to the record since the node started.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum History {
+    #[default]
+    NeverRecorded,
+    Recorded,
+    /// A node with newer settings has moved the files. A probe that appears after this is a copy.
+    Replaced,
+}
+
+fn probe_path(probe: u64) -> String {
+    format!("owners/{probe:016x}.probe")
+}
+
 /// What the comparisons remember.
 #[derive(Default)]
 struct Progress {
-    /// The storage has been the recorded one. If it ceases to be, a node with newer settings has moved the files.
-    was_right: bool,
+    history: History,
+    /// When this node first read that the recorded storage needs a search.
+    search_seen: Option<Instant>,
     /// A file that the storage lacks. The search is not repeated while that lasts.
     lacking: Option<MediaFile>,
 }
@@ -72,7 +94,8 @@ impl Media {
         let mut progress = Progress::default();
         loop {
             match self.compare(&mut progress).await {
-                Ok(verdict) => {
+                Ok(None) => continue,
+                Ok(Some(verdict)) => {
                     if let (Verdict::Wrong(cause), true) = (&verdict, self.is_on()) {
                         self.failed(StoreError::Other(cause.clone()));
                     }
@@ -90,68 +113,164 @@ impl Media {
         }
     }
 
-    async fn compare(&self, progress: &mut Progress) -> Result<Verdict, Refusal> {
+    /// Returns `None` if it has proposed a change of the record, which must be read again.
+    async fn compare(&self, progress: &mut Progress) -> Result<Option<Verdict>, Refusal> {
         let jobs = backup_jobs::read(&self.caller).await?;
         let places = jobs.places.unwrap_or_default();
         let provenance = jobs.provenance.unwrap_or_default();
         let own = &self.location.place;
+        let old = places.media.clone().unwrap_or_default();
         let mut found = MediaFound {
             place: own.clone(),
             generation: provenance.generation,
+            replaces: Some(old.digest),
             ..MediaFound::default()
         };
-        let old = places.media.clone().unwrap_or_default();
         if !self.is_on() {
-            let is_recorded = places.media.is_some();
-            found.has_files = (places.has_files || !is_recorded) && self.has_rows().await?;
-            if !is_recorded {
-                self.record(found.clone()).await?;
-            }
-            let off = "The cluster has media files, which it cannot erase without their storage: set `media.url` \
-                       to that storage, and leave `media.enabled` on.";
-            return Ok(if found.has_files {
-                Verdict::Wrong(off.into())
-            } else {
-                Verdict::Right
-            });
+            return self.compare_without_storage(&places, found).await.map(Some);
         }
         let is_restored = places.generation != provenance.generation;
-        if old.digest == own.digest && !is_restored {
-            progress.was_right = true;
-            let is_noted = &self.location.has_noted_upload;
-            is_noted.fetch_or(places.has_files, Ordering::Relaxed);
-            return Ok(Verdict::Right);
+        let is_recorded = places.is_media(own.digest);
+        if is_recorded && !is_restored {
+            progress.history = History::Recorded;
+            return self.search(&places, progress).await.map(Some);
         }
-        let old_url = &old.url;
-        if progress.was_right && old.digest != own.digest {
-            return Ok(Verdict::Wrong(format!(
-                "Another node has moved the media files: give every node the same `media.url`, which is {old_url}, and \
-                 restart it."
-            )));
+        progress.search_seen = None;
+        let moved = |remedy: &str| {
+            let url = &old.url;
+            let cause = format!("Another node has moved the media files to {url}: {remedy}");
+            Ok(Some(Verdict::Wrong(cause)))
+        };
+        if !is_recorded && progress.history != History::NeverRecorded {
+            if progress.history == History::Recorded && self.has_probe(&places).await? {
+                let (probe, digest) = (places.probe, own.digest);
+                let same = BackupStep::SameMedia(SameMedia { probe, digest });
+                backup_jobs::update(&self.caller, same).await?;
+                return Ok(None);
+            }
+            progress.history = History::Replaced;
+            return moved("give every node that `media.url`, and restart it.");
         }
         if old.digest == 0 {
             found.has_files = self.has_rows().await?;
+            let has_own_files = !(provenance.lacks_media || provenance.role().acts_as_copy());
+            found.needs_search = found.has_files && has_own_files;
         } else if is_restored || provenance.role().acts_as_copy() {
             // A restore reports the files that it could not copy.
-            found.leaves_files = places.has_files;
+            found.leaves_files = places.has_files && !is_recorded;
+        } else if self.is_left(&places).await? {
+            return moved(
+                "set `media.url` to that. To move back, mirror its folders `files` and `owners` first.",
+            );
         } else if self.lacks_files(&mut progress.lacking).await? {
-            return Ok(Verdict::Wrong(format!(
-                "`media.url` lacks files of this cluster, so none is stored or erased: change the setting back, or copy \
-                 the folder `files` from the previous storage, {old_url}. If that is lost, create the object \
-                 `{ACCEPT_LOSS}` in the new one."
-            )));
+            return Ok(Some(lacking_from(&old.url)));
         } else {
             self.remove_erased_copies().await?;
             found.leaves_files = self.has_rows().await?;
+            found.needs_search = found.leaves_files;
         }
         // A node that joins a cluster removes the originals from its data directory.
         if old.digest == IN_DATA_DIRECTORY {
             let originals = fs::read_dir(&self.location.local_files);
             found.leaves_files &= originals.is_ok_and(|mut it| it.next().is_some());
+            found.needs_search = false;
+        } else if ![0, own.digest].contains(&old.digest) {
+            found.probe = self.write_probe().await?;
         }
         self.record(found).await?;
-        progress.was_right = true;
+        Ok(None)
+    }
+
+    async fn compare_without_storage(
+        &self,
+        places: &Places,
+        mut found: MediaFound,
+    ) -> Result<Verdict, Refusal> {
+        let is_recorded = places.media.is_some();
+        found.has_files = (places.has_files || !is_recorded) && self.has_rows().await?;
+        if !is_recorded {
+            self.record(found.clone()).await?;
+        }
+        let off = "The cluster has media files, which it cannot erase without their storage: set `media.url` to that \
+                   storage, and leave `media.enabled` on.";
+        Ok(if found.has_files {
+            Verdict::Wrong(off.into())
+        } else {
+            Verdict::Right
+        })
+    }
+
+    /// Searches the recorded storage for the files that were stored elsewhere before the record reached every node.
+    async fn search(&self, places: &Places, progress: &mut Progress) -> Result<Verdict, Refusal> {
+        let location = &self.location;
+        location
+            .has_noted_upload
+            .fetch_or(places.has_files, Ordering::Relaxed);
+        location
+            .has_moved
+            .store(places.has_moved, Ordering::Relaxed);
+        if !places.needs_search {
+            progress.search_seen = None;
+            return Ok(Verdict::Right);
+        }
+        let previous = places.earlier_media.last();
+        let seen = progress.search_seen.get_or_insert_with(Instant::now);
+        if previous.is_some() && seen.elapsed() < SETTLING {
+            return Ok(Verdict::Right);
+        }
+        if previous.is_none() {
+            // A cluster that has lost a file before its first record goes on, and only its receipts wait.
+            location.verdict.send_replace(Verdict::Right);
+        }
+        let lacks_files = self.lacks_files(&mut progress.lacking).await?
+            && progress.lacking.as_ref().is_some_and(is_stored);
+        if let Some(previous) = previous.filter(|_| lacks_files) {
+            return Ok(lacking_from(&previous.url));
+        }
+        let digest = location.place.digest;
+        let searched = BackupStep::MediaSearched(MediaSearched {
+            digest,
+            lacks_files,
+        });
+        backup_jobs::update(&self.caller, searched).await?;
         Ok(Verdict::Right)
+    }
+
+    /// Whether the files have moved away from this storage, and nothing shows that they are to move back.
+    async fn is_left(&self, places: &Places) -> Result<bool, Refusal> {
+        let own = self.location.place.digest;
+        Ok(places.probe != 0
+            && places.earlier_media.iter().any(|it| it.digest == own)
+            && !self.has_probe(places).await?
+            && self.object_bytes(ACCEPT_LOSS.into()).await?.is_none())
+    }
+
+    async fn has_probe(&self, places: &Places) -> Result<bool, Refusal> {
+        Ok(places.probe != 0 && self.object_bytes(probe_path(places.probe)).await?.is_some())
+    }
+
+    /// Returns the name of a new probe, or 0 if this cluster may not write one.
+    async fn write_probe(&self) -> Result<u64, Refusal> {
+        let ownership = &self.ownership;
+        let is_read_only = ownership
+            .is_read_only(ownership.media.as_ref(), &self.caller)
+            .await;
+        let is_read_only = is_read_only.map_err(|it| self.owner_unknown(it))?;
+        let Some(place) = self.location.shared.as_ref().filter(|_| !is_read_only) else {
+            return Ok(0);
+        };
+        let objects = place.open().map_err(|it| self.owner_unknown(it))?;
+        let probe = rand::random();
+        let written = objects
+            .store()
+            .put(&probe_path(probe).into(), PutPayload::new())
+            .await;
+        match written.map_err(|error| objects.explain(&error)) {
+            Ok(_) => Ok(probe),
+            // A policy may allow only the folders of the data.
+            Err(error) if error.kind == ErrorKind::Credentials => Ok(0),
+            Err(error) => Err(self.failed(error.into())),
+        }
     }
 
     async fn record(&self, found: MediaFound) -> Result<(), Refusal> {
@@ -257,6 +376,14 @@ impl Media {
         }
         Ok(())
     }
+}
+
+fn lacking_from(previous_url: &str) -> Verdict {
+    Verdict::Wrong(format!(
+        "`media.url` lacks files of this cluster, so none is stored or erased: change the setting back, or copy the \
+         folder `files` from the previous storage, {previous_url}. If that is lost, create the object `{ACCEPT_LOSS}` \
+         in the new one."
+    ))
 }
 
 fn is_stored(file: &MediaFile) -> bool {

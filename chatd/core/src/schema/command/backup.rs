@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::places::{DiskNames, MediaFound, Places};
+use super::places::{DiskNames, MediaFound, MediaSearched, Places, SameMedia};
 
 /// A flush that marks the shard's state for a backup. It stands alone in its entry.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -263,7 +263,10 @@ pub struct Verified {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupUpdate {
     /// The change.
-    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "BackupStep",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+    )]
     pub step: Option<BackupStep>,
 }
 
@@ -295,7 +298,7 @@ pub enum BackupStep {
     /// Sets [`Provenance::kept_files_ms`].
     #[prost(message, tag = "8")]
     FilesKept(()),
-    /// Replaces [`Backups::removed_disks`]. This step and the next two need feature level 7.
+    /// Replaces [`Backups::removed_disks`]. This step and the following ones need feature level 7.
     #[prost(message, tag = "9")]
     RemovedDisks(DiskNames),
     /// Sets [`Places::media`].
@@ -304,6 +307,12 @@ pub enum BackupStep {
     /// Sets [`Places::has_files`].
     #[prost(message, tag = "11")]
     FirstUpload(()),
+    /// Adds to [`Places::other_names`].
+    #[prost(message, tag = "12")]
+    SameMedia(SameMedia),
+    /// Clears [`Places::needs_search`].
+    #[prost(message, tag = "13")]
+    MediaSearched(MediaSearched),
 }
 
 /// The jobs of a cluster.

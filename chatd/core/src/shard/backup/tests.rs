@@ -201,14 +201,13 @@ fn moved(digest: u64, leaves_files: bool) -> BackupStep {
 }
 
 #[test]
-fn removed_disks_hold_what_is_purged_while_the_list_has_an_entry() {
+fn a_valid_list_of_removed_disks_replaces_the_last_one() {
     let mut world = World::new(1);
     let most = Vec::from_iter((0..100).map(|it| format!("{it:0253}")));
     assert_eq!(step(&mut world, disks(&most)).1, most);
-    let since_ms = world.ts_ms;
     let (places, names) = step(&mut world, disks(&most[7..8]));
     assert_eq!(names, most[7..8]);
-    assert!(places.disks_may_hold(since_ms) && !places.disks_may_hold(since_ms - 1));
+    assert_eq!(places.disk_count, 1);
     for invalid in [
         vec!["a".to_owned(); 101],
         vec!["a".repeat(254)],
@@ -245,6 +244,6 @@ fn an_earlier_media_storage_counts_until_an_operator_forgets_it() {
     };
     apply(&mut world, forget);
     let (places, names) = step(&mut world, BackupStep::FirstUpload(()));
-    assert!(!places.earlier_media_may_hold(u64::MAX) && !places.disks_may_hold(u64::MAX));
+    assert!(!places.earlier_media_may_hold(u64::MAX) && places.disk_count == 0);
     assert!(places.has_files && names.is_empty() && places.media.unwrap().digest == 9);
 }

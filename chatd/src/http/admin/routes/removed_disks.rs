@@ -13,7 +13,7 @@ use crate::http::admin::error::ApiError;
 use crate::http::admin::state::Admin;
 use crate::object_storage::backup_jobs;
 
-/// Replaces the list of the disks of removed nodes. While it has an entry, no further erasure becomes `complete`.
+/// Replaces the list of the disks of removed nodes. While it has an entry, no erasure is `complete`.
 #[utoipa::path(put, path = "/v1/removed-disks", request_body = RemovedDisks, responses(
     (status = OK, description = "The state of the backups, with the list.", body = BackupReport),
     (status = BAD_REQUEST, description = "The body or a name is not valid.", body = String),

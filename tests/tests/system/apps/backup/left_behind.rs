@@ -1,20 +1,20 @@
 //! Tests that no erasure is `complete` while a removed disk or an earlier location holds its data.
 
-use std::{fs, path::Path};
+use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
 use chat_tests::{
     bucket::Bucket,
     http,
     node::Node,
-    programs::copy_directory,
+    programs::{copy_directory, stdout},
     scratch,
     wait::{TIMEOUT, until},
 };
 use serde_json::{Value, json};
 
 use super::{erase, files_below};
-use crate::apps::backend::{Api, admin, one_node, three_nodes};
+use crate::apps::backend::{Api, admin, one_node, options, three_nodes};
 use crate::apps::json_client::User;
 
 const SHORT_DEADLINE: &str = "erase.deadline_s=4";
@@ -55,7 +55,7 @@ fn restart_with(node: &mut Node, settings: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn later_erasures_wait_for_the_disks_of_removed_nodes() -> Result<()> {
+fn erasures_wait_for_the_disks_of_removed_nodes() -> Result<()> {
     let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[SHORT_DEADLINE]);
     let set = |body: Value| admin(&node, "PUT", "/v1/removed-disks", &body);
@@ -75,7 +75,10 @@ fn later_erasures_wait_for_the_disks_of_removed_nodes() -> Result<()> {
     erase(&api, "bob");
     let causes = until_stage(&api, "purged");
     ensure!(causes.contains("disks of removed nodes") && !causes.contains("data-chat"));
-    ensure!(api.all("/erasures")[0]["stage"] == "complete");
+    ensure!(api.all("/erasures")[0]["stage"] == "purged");
+    api.chatctl(&node, &["backup", "forget-earlier"]);
+    set(json!({"disks": ["data-chat-3"]}));
+    ensure!(api.all("/erasures")[1]["stage"] == "purged");
     ensure!(set(json!({"disks": []})).1["data_left_behind"] == json!([]));
     until_stage(&api, "complete");
     Ok(())
@@ -121,6 +124,118 @@ fn files_move_only_with_a_whole_copy_and_the_earlier_folder_delays_receipts() ->
     api.chatctl(&node, &["backup", "forget-earlier"]);
     until_stage(&api, "complete");
     ensure!(report(&node)["data_left_behind"] == json!([]));
+    Ok(())
+}
+
+#[test]
+fn nodes_may_mount_one_folder_at_different_paths() -> Result<()> {
+    let folder = scratch::folder()?;
+    let [media, link] = ["media", "link"].map(|it| folder.path().join(it));
+    let (mut nodes, apis) = three_nodes(folder.path(), &[SHORT_DEADLINE, &url("media", &media)]);
+    for (node, user) in nodes.iter().zip(["ann", "bob", "cat"]) {
+        upload(node, user);
+    }
+    symlink(&media, &link)?;
+    restart_with(&mut nodes[1], &[&url("media", &link)])?;
+    upload(&nodes[1], "dan");
+    for (node, user) in nodes.iter().zip(["eve", "fay", "gus"]) {
+        until("both paths name the storage", || {
+            report(node)["data_left_behind"] == json!([])
+        });
+        upload(node, user);
+    }
+    erase(&apis[0], "ann");
+    until_stage(&apis[0], "complete");
+    Ok(())
+}
+
+#[test]
+fn a_move_notices_late_files_and_a_node_with_the_earlier_url_does_not_undo_it() -> Result<()> {
+    let folder = scratch::folder()?;
+    let [old, new] = ["old", "new"].map(|it| folder.path().join(it));
+    let (mut node, _) = one_node(folder.path(), &[&url("media", &old)]);
+    upload(&node, "ann");
+    fs::create_dir(&new)?;
+    copy_directory(&old.join("files"), &new.join("files"))?;
+    restart_with(&mut node, &[&url("media", &new)])?;
+    until_left_behind(&node, "keep the earlier storage");
+    node.kill();
+    // This is the state that a late upload at a node with the earlier URL leaves.
+    fs::remove_dir_all(new.join("files"))?;
+
+    restart_with(&mut node, &[&url("media", &old)])?;
+    until_left_behind(&node, "To move back");
+    restart_with(&mut node, &[&url("media", &new)])?;
+    until_left_behind(&node, "lacks files of this cluster");
+    ensure!(!report(&node).to_string().contains("delete them"));
+    copy_directory(&old.join("files"), &new.join("files"))?;
+    until_left_behind(&node, &format!("still holds files ({})", old.display()));
+
+    copy_directory(&new.join("owners"), &old.join("owners"))?;
+    restart_with(&mut node, &[&url("media", &old)])?;
+    upload(&node, "bob");
+    Ok(())
+}
+
+#[test]
+fn an_erasure_removes_a_file_that_was_deleted_between_the_copy_and_the_move() -> Result<()> {
+    let folder = scratch::folder()?;
+    let [old, new] = ["old", "new"].map(|it| folder.path().join(it));
+    let (mut node, api) = one_node(folder.path(), &[SHORT_DEADLINE, &url("media", &old)]);
+    upload(&node, "ann");
+    fs::create_dir(&new)?;
+    copy_directory(&old.join("files"), &new.join("files"))?;
+    User::connect(&node, "ann", 1).must("mediaDelete", json!({"id": "1"}));
+    until("the file is deleted", || {
+        files_below(&old.join("files")).is_ok_and(|it| it.is_empty())
+    });
+    upload(&node, "bob");
+    copy_directory(&old.join("files"), &new.join("files"))?;
+
+    restart_with(&mut node, &[&url("media", &new)])?;
+    upload(&node, "cat");
+    ensure!(files_below(&new.join("files"))?.len() == 3);
+    erase(&api, "ann");
+    until_stage(&api, "purged");
+    ensure!(files_below(&new.join("files"))?.len() == 2);
+    Ok(())
+}
+
+#[test]
+fn receipts_wait_for_the_files_that_a_cluster_left_before_its_finalization() -> Result<()> {
+    let folder = scratch::folder()?;
+    let [old, new] = ["old", "new"].map(|it| folder.path().join(it));
+    // The port of the stored webhooks may belong to another program, so the node must not connect to it.
+    let settings = [
+        "cluster.shards=2",
+        "webhooks.allow_private=false",
+        SHORT_DEADLINE,
+    ];
+    let (options, api) = options(folder.path(), &settings);
+    let mut node = Node::prepare(options)?;
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/3b3db29e/standalone.tar.gz");
+    fs::create_dir_all(node.data())?;
+    stdout(
+        Command::new("tar")
+            .args(["--no-same-owner", "-xzf"])
+            .arg(archive)
+            .arg("-C")
+            .arg(node.data()),
+    )?;
+    node.launch_with(&[&url("media", &old)])?;
+    node.wait_ready(TIMEOUT)?;
+    upload(&node, "ann");
+
+    restart_with(&mut node, &[&url("media", &new)])?;
+    ensure!(admin(&node, "POST", "/v1/finalize", &json!({})).0 == 200);
+    until_left_behind(&node, "from before feature level 7");
+    upload(&node, "bob");
+    erase(&api, "ann");
+    until("the receipt waits", || {
+        json!(api.all("/erasures"))
+            .to_string()
+            .contains("an earlier storage")
+    });
     Ok(())
 }
 
