@@ -7,8 +7,6 @@ mod destination;
 mod health;
 pub(crate) mod resources;
 
-use std::time::Duration;
-
 use chat_admin::{BackupJob, BackupJobState, BackupRequest};
 use chrono::{DateTime, TimeZone as _, Utc};
 use croner::{
@@ -25,9 +23,10 @@ use crate::{
     build::buckets::destination_hash,
     cluster::Cluster,
     crd::{Backup, BackupStatus, CompletedBackup, FailedBackup, VerifiedBackup},
+    finding::{Finding, Verdict, shorten},
     object::{BACKUP_DESTINATION, hash},
     observed::Observed,
-    validate::{Finding, Verdict, shorten},
+    quantity::seconds,
 };
 
 /// The pause after a failure, until the operator tries again to take a backup.
@@ -79,11 +78,6 @@ fn utc(time: Timestamp) -> Option<DateTime<Utc>> {
 fn time_of(ms: u64) -> Timestamp {
     let second = i64::try_from(ms / 1000).unwrap_or_default();
     Timestamp::from_second(second).unwrap_or_default()
-}
-
-/// The CRD's rules admit only durations that this can parse.
-pub(crate) fn seconds(duration: &str) -> Option<u64> {
-    chat_input::quantity::duration(duration, Duration::from_secs(1))
 }
 
 fn request_label(requested_at: &str) -> String {

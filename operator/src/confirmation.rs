@@ -6,12 +6,12 @@
 use serde_json::json;
 
 use crate::{
-    backup::seconds,
     cluster::Cluster,
     crd::{BackupRetention, ReclaimPolicy, ReconcileMode},
+    finding::Finding,
     object::{BACKUP_RETENTION, annotation, hash},
     observed::Observed,
-    validate::Finding,
+    quantity::seconds,
 };
 
 /// The command that sets the annotation, or `None` if a person has run it.

@@ -26,7 +26,11 @@ use crate::{
 };
 
 /// The Secrets of a cluster and the ConfigMap with its public keys, in the order of writing.
-pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Object>, rcgen::Error> {
+pub(crate) fn desired(
+    cluster: &Cluster,
+    observed: &Observed,
+    is_accepted: bool,
+) -> Result<Vec<Object>, rcgen::Error> {
     let now = observed.now;
     let live = |name: &str| observed.secret(name).unwrap_or_default();
     let mut authorities = live(&cluster.ca_secret());
@@ -57,8 +61,7 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
     node_names.push("localhost".into());
     issue(cluster.node_tls_secret(), &node_ca, node_names)?;
     let served = live(&cluster.issued_tls_secret());
-    let served =
-        certificates::in_use(&served).filter(|_| !crate::plan::is_accepted(cluster, observed));
+    let served = certificates::in_use(&served).filter(|_| !is_accepted);
     if let Some(served) = served {
         // A refused spec changes neither the issuer nor the names, but renewals go on.
         if served.issuer.starts_with("chatd client-ca ") {

@@ -8,10 +8,10 @@ use crate::{
     cluster::{Cluster, split_image},
     confirmation,
     crd::{Bootstrap, LATEST, RestoreMode},
+    finding::{Finding, Verdict},
     object::{CHECKED, CLUSTER_ID, RESTORE_OPTIONS, RESTORED_BY, annotation},
     observed::{Observed, Overrides, requested_size},
     quantity, restore,
-    validate::{Finding, Verdict},
 };
 
 /// The reason of a step whose image is too old for the data.

@@ -5,9 +5,8 @@ use kube::ResourceExt as _;
 
 use crate::{
     cluster::Cluster,
+    finding::{Finding, Verdict},
     observed::Observed,
-    plan::{Operation, Step},
-    validate::{Finding, Verdict},
 };
 
 /// The claims of removed nodes, and of those that are leaving. Their logs keep messages after their shards have moved.
@@ -32,7 +31,11 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<RemovedDisks
 }
 
 /// The condition `DataLeftBehind`, or `None` while that is unknown or a scale-in runs.
-pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, step: &Step) -> Option<Verdict> {
+pub(crate) fn verdict(
+    cluster: &Cluster,
+    observed: &Observed,
+    is_scaling_in: bool,
+) -> Option<Verdict> {
     let report = observed.backups.as_ref()?;
     let claims = claims(cluster, observed);
     // The claim of a node that is still leaving must not be deleted.
@@ -42,10 +45,7 @@ pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, step: &Step) -> Op
         .nodes
         .iter()
         .any(|it| it.leaving);
-    if is_leaving
-        || step.operation == Some(Operation::ScalingIn)
-        || (claims.is_empty() && due(cluster, observed).is_some())
-    {
+    if is_leaving || is_scaling_in || (claims.is_empty() && due(cluster, observed).is_some()) {
         return None;
     }
     let mut places = report.data_left_behind.clone();

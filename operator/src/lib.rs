@@ -15,6 +15,7 @@ pub mod controller;
 pub mod crd;
 mod credentials;
 mod events;
+mod finding;
 mod irreversible;
 mod layout;
 pub mod leader;

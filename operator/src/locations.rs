@@ -6,9 +6,9 @@ use crate::{
     cluster::Cluster,
     confirmation,
     crd::Bucket,
+    finding::Finding,
     object::{ENCRYPTED_BACKUPS, MEDIA_LOCATION},
     observed::Observed,
-    validate::Finding,
 };
 
 fn location(bucket: &Bucket) -> String {

@@ -29,11 +29,12 @@ use crate::{
     build::{config, network, pods},
     cluster::Cluster,
     crd::ReconcileMode,
+    finding::Finding,
     member::Member,
     nodes::MembershipChange,
     object::{CREDENTIALS, Kind, Object, annotation, hash},
     observed::{Checked, Observed},
-    validate::{self, Finding},
+    validate,
 };
 
 /// `credentials` are the Secrets and the key set as they should be. Actions are carried out in

@@ -1,4 +1,4 @@
-//! Reads Kubernetes quantities.
+//! Reads Kubernetes quantities, and the durations of backups.
 
 /// The number of bytes in a quantity such as `10Gi`, `1.5G` or `1e9`, rounded up as Kubernetes does.
 pub(crate) fn bytes(quantity: &str) -> Option<u64> {
@@ -31,6 +31,11 @@ pub(crate) fn thousandths(quantity: &str) -> Option<u128> {
     } else {
         value.checked_mul(scale)
     }
+}
+
+/// The CRD's rules admit only durations that this can parse.
+pub(crate) fn seconds(duration: &str) -> Option<u64> {
+    chat_input::quantity::duration(duration, std::time::Duration::from_secs(1))
 }
 
 #[cfg(test)]

@@ -19,14 +19,14 @@ use crate::{
     cluster::{Cluster, split_image},
     crd::ChatClusterStatus,
     credentials, events,
+    finding::Finding,
     metrics::Metrics,
     nodes::Nodes,
     object::{Kind, OPERATOR},
     observe::observe,
-    plan::{Action, Progress, plan},
+    plan::{Action, Progress, is_accepted, plan},
     restore,
     status::status,
-    validate::Finding,
 };
 
 /// The state of chatd causes no watch event, so the operator polls it at these intervals.
@@ -128,7 +128,7 @@ impl Reconciler {
         let step = plan(
             &cluster,
             &observed,
-            &credentials::desired(&cluster, &observed)?,
+            &credentials::desired(&cluster, &observed, is_accepted(&cluster, &observed))?,
         );
 
         let applier = Applier {

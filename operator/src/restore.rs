@@ -8,10 +8,10 @@ pub(crate) use self::readiness::{may_miss_backups, missed, verdict as readiness}
 use crate::{
     cluster::Cluster,
     crd::{RestoreMode, RestoreStatus},
+    finding::{Finding, Verdict},
     layout::Layout,
     object::{RESTORED_BY, ROLE, annotation},
     observed::Observed,
-    validate::{Finding, Verdict},
 };
 
 pub(crate) const OWNER: &str = "Owner";

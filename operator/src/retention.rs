@@ -4,10 +4,10 @@ use chat_admin::{Retention, RetentionOutcome, RetentionRequest};
 
 use crate::{
     cluster::Cluster,
+    finding::{Finding, Verdict},
     nodes::{Nodes, Target},
     object::{CREATED_BY, annotation},
     observed::{Observed, ObservedRetention},
-    validate::{Finding, Verdict},
 };
 
 /// The request that makes the cluster follow the spec.

@@ -4,11 +4,11 @@ use chat_admin::{MAX_SPLIT_SHARDS, SplitRequest, advised_shards};
 
 use crate::{
     cluster::Cluster,
+    finding::{Finding, Verdict},
     layout::{Layout, doubles_to},
     nodes::MembershipChange,
     object::{REMOVED, annotation},
     observed::Observed,
-    validate::{Finding, Verdict},
 };
 
 /// The shards of a new cluster whose spec names no count.

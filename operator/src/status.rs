@@ -12,13 +12,13 @@ use crate::{
     backup,
     cluster::Cluster,
     crd::{ChatClusterStatus, ShardCounts},
+    finding::{Finding, Verdict, shorten},
     irreversible::{self, DOWNGRADE_REFUSED},
     member::Member,
     object::REVISION,
     observed::{Observed, requested_size},
     plan::{Budget, Operation, Progress, Step, is_accepted, spec_problem},
-    quantity, restore, retention, tls,
-    validate::{self, Finding, Verdict, shorten},
+    quantity, restore, retention, tls, validate,
 };
 
 /// `outcome` is the progress of the `step`, unless a failure stopped it. `progress` also reflects
@@ -224,7 +224,11 @@ fn lasting_conditions(
         ("BucketsShared", restore::shared(observed)),
         (
             "DataLeftBehind",
-            crate::left_behind::verdict(cluster, observed, step),
+            crate::left_behind::verdict(
+                cluster,
+                observed,
+                step.operation == Some(Operation::ScalingIn),
+            ),
         ),
     ];
     let foreign =

@@ -7,9 +7,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use crate::{
     cluster::Cluster,
     crd::TlsMode,
+    finding::{Finding, Verdict},
     member::Member,
     observed::Observed,
-    validate::{Finding, Verdict},
 };
 
 /// The setting of the certificate that clients see.

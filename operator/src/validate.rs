@@ -9,40 +9,13 @@ use crate::{
     build::{apps, config, pods},
     cluster::{Cluster, claim_name},
     crd::{PodPart, RestoreMode},
+    finding::Finding,
     layout::{Layout, doubles_to},
     object::{INSTANCE_LABEL, Kind, MANAGED_BY_LABEL, OPERATOR, Object, annotation},
     observed::{Observed, belongs_to, is_bound, is_too_small},
 };
 
-/// The reason and message of a condition.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Finding {
-    pub(crate) reason: &'static str,
-    pub(crate) message: String,
-}
-
-impl Finding {
-    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
-        Self {
-            reason,
-            message: message.into(),
-        }
-    }
-}
-
-/// The API server refuses an event note above 1 KiB, and events repeat these messages.
-const MAX_MESSAGE_BYTES: usize = 1000;
 const MIN_MEMORY_BYTES: u64 = 16 << 20;
-
-/// The status of a condition, where `None` is `Unknown`, with its reason and message.
-pub(crate) type Verdict = (Option<bool>, Finding);
-
-/// Cuts a message to the length that a status may hold.
-pub(crate) fn shorten(message: &str) -> String {
-    message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]
-        .trim_end()
-        .to_owned()
-}
 
 /// An object that the operator would overwrite although somebody else created it.
 pub(crate) fn name_conflict<'a>(

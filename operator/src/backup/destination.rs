@@ -5,8 +5,8 @@ use chat_admin::DestinationState;
 use super::{awaited_restart, blocker};
 use crate::{
     cluster::Cluster,
+    finding::{Finding, Verdict, shorten},
     observed::Observed,
-    validate::{Finding, Verdict, shorten},
 };
 
 /// A node that has not reported on its destination was asked for the list instead.

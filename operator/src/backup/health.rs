@@ -2,13 +2,14 @@
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::{Schedule, blocker, destination, destination_in_use, problem, seconds, status};
+use super::{Schedule, blocker, destination, destination_in_use, problem, status};
 use crate::{
     cluster::Cluster,
     crd::Backup,
+    finding::{Finding, Verdict},
     object::BACKUP_RETENTION,
     observed::Observed,
-    validate::{Finding, Verdict},
+    quantity::seconds,
 };
 
 /// How late the nodes may begin a backup of their own schedule.

@@ -11,8 +11,8 @@ use super::{awaited_restart, blocker, destination_in_use, time_of};
 use crate::{
     cluster::Cluster,
     crd::{BackupPhase, ChatBackup, ChatBackupStatus},
+    finding::shorten,
     observed::Observed,
-    validate::shorten,
 };
 
 fn label(resource: &ChatBackup) -> String {

@@ -120,8 +120,7 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
     });
     if let Some(retention) = retention.filter(|_| cluster.backs_itself_up()) {
         settings["backup.keep_last"] = json!(retention.count);
-        settings["backup.max_age_s"] =
-            json!(retention.age.as_deref().and_then(crate::backup::seconds));
+        settings["backup.max_age_s"] = json!(retention.age.as_deref().and_then(quantity::seconds));
     }
     if let Some(bootstrap) = &cluster.spec.bootstrap {
         settings["restore.backup"] = json!(bootstrap.backup);

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use crate::{
     cluster::Cluster,
     crd::OperationStatus,
+    finding::Finding,
     member::Member,
     nodes::MembershipChange,
     object::{Kind, Object},
-    validate::Finding,
 };
 
 /// One change. Members are named by their ordinal.

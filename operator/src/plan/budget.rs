@@ -10,10 +10,11 @@ use serde_json::json;
 use super::action::{Action, Step};
 use crate::{
     cluster::{Cluster, NODE},
+    finding::{Finding, Verdict},
     member::Member,
     object::{CLUSTER_ID, Kind, Object, POD_UID_LABEL, label},
     observed::{Observed, belongs_to},
-    validate::{self, Finding, Verdict},
+    validate,
 };
 
 /// The evictions that are allowed. Except with `Only`, that includes every pod that is not ready.

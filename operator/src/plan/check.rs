@@ -11,13 +11,13 @@ use super::action::{Action, Progress, Step};
 use crate::{
     build::pods,
     cluster::Cluster,
+    finding::Finding,
     irreversible::DOWNGRADE_REFUSED,
     member::{
         INVALID_CONFIG, POD_REFUSED, container, has_waiting_container, pod_failure, sidecar_failure,
     },
     object::{Kind, hash},
     observed::{Checked, Observed},
-    validate::Finding,
 };
 
 /// The next step of the check, or `None` when the spec has passed it.

@@ -15,11 +15,11 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
+    finding::Finding,
     member::Member,
     nodes::MembershipChange,
     object::{AWAITS_SHARDS, CLUSTER_ID, Kind, NODE_ID, REVISION},
     observed::{Observed, is_bound},
-    validate::Finding,
 };
 
 const REPLACING: &str = "ReplacingMember";

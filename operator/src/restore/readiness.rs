@@ -5,8 +5,8 @@ use crate::{
     backup::{destination_in_use, destination_verdict},
     cluster::Cluster,
     crd::{Backup, Bootstrap, Bucket, LATEST, RestoreMode},
+    finding::{Finding, Verdict},
     observed::Observed,
-    validate::{Finding, Verdict},
 };
 
 /// The condition `RestoreReady`, which exists for an owner that has both fields.

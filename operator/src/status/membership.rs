@@ -9,11 +9,11 @@ use super::{Verdict, count, shorten};
 use crate::{
     cluster::Cluster,
     crd::{MemberStatus, OperationStatus},
+    finding::Finding,
     member::Member,
     nodes::MembershipChange,
     observed::Observed,
     plan::{Operation, Progress, Step, replacement_blocker},
-    validate::Finding,
 };
 
 pub(super) fn member(cluster: &Cluster, observed: &Observed, member: &Member) -> MemberStatus {

@@ -6,9 +6,9 @@ use chat_admin::Placement;
 
 use crate::{
     cluster::Cluster,
+    finding::{Finding, Verdict},
     member::Member,
     observed::Observed,
-    validate::{Finding, Verdict},
 };
 
 /// `None` with one replica of each shard, and while it is not known where the replicas will run.
