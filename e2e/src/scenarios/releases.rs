@@ -132,7 +132,7 @@ pub(super) fn refused(harness: &mut Harness) -> Result<()> {
 
 pub(super) fn moved_destination(harness: &mut Harness) -> Result<()> {
     let (mut bucket, mut values) = documented_values(harness)?;
-    values["backup"]["schedule"] = Value::Null;
+    values["backup"] = example(BACKUP_PAGE, "backup", &bucket)?;
     let chat = create(harness, &values)?;
     chat.wait_for("RestoreReady", true, "")?;
     chat.wait_healthy()?;

@@ -95,7 +95,7 @@ pub(crate) fn start(
             destination: &runner.destination,
             ownership: &runner.ownership,
         };
-        tokio::join!(runner.run(), schedule.run(), automatic.run());
+        tokio::join!(runner.run(), schedule.run(), Box::pin(automatic.run()));
     });
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().thread_name("backup-io").build()?;

@@ -150,13 +150,14 @@ async fn an_owner_with_a_verified_backup_expires_those_of_the_cluster_that_it_ha
     manual.run(&source, "chatctl backup create")?;
     let requested = last_success(&source).await?.backup;
     let cluster = admin(&source).backup(&requested).await?.cluster;
+    // The ID of a backup has whole seconds.
+    manual.run(&source, "sleep 1; chatctl backup create")?;
+    let later = last_success(&source).await?.backup;
     drop(source);
 
-    let node = Node::start_with(
-        manual
-            .replacing(&members)
-            .set(&[EVERY_SECOND, "backup.keep_last=1"]),
-    )?;
+    let restored = format!("restore.backup={requested}");
+    let settings = [EVERY_SECOND, "backup.keep_last=1", &restored];
+    let node = Node::start_with(manual.replacing(&members).set(&settings))?;
     let first = next_backup(&node, 0).await?;
     next_backup(&node, first.number).await?;
     ensure!(admin(&node).backup_report().await?.role == ClusterRole::Owner);
@@ -170,7 +171,8 @@ async fn an_owner_with_a_verified_backup_expires_those_of_the_cluster_that_it_ha
     )
     .await?;
     manual.run(&node, "chatctl backup create")?;
-    ensure!(!ids(&node).await?.contains(&requested));
+    ensure!(ids(&node).await?[0] == later);
+    manual.run(&node, &format!("chatctl backup delete {later}"))?;
     let segments = manual.folder().join(cluster).join("segments");
     ensure!(!fs::exists(&segments)? || files_below(&segments)?.is_empty());
     Ok(())
