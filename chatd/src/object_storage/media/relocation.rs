@@ -297,12 +297,11 @@ impl Media {
         if self.object_bytes(ACCEPT_LOSS.into()).await?.is_some() {
             return Ok(false);
         }
-        if let Some(file) = lacking.as_ref() {
-            let rows = self.page(file.user, file.id.saturating_sub(1)).await?.files;
-            let is_same = |it: &MediaFile| (it.address(), it.state) == (file.address(), file.state);
-            if rows.iter().any(is_same) && !self.holds(file).await? {
-                return Ok(true);
-            }
+        if let Some(file) = lacking.as_ref()
+            && self.is_unchanged(file).await?
+            && !self.holds(file).await?
+        {
+            return Ok(true);
         }
         *lacking = self.find_lacking().await?;
         if let Some(file) = lacking {
@@ -310,6 +309,13 @@ impl Media {
             tracing::warn!(prefix, "`media.url` lacks a file");
         }
         Ok(lacking.is_some())
+    }
+
+    /// Whether the row of a file is still as it was read, which a deletion in the meantime would have changed.
+    async fn is_unchanged(&self, file: &MediaFile) -> Result<bool, Refusal> {
+        let rows = self.page(file.user, file.id.saturating_sub(1)).await?.files;
+        let is_same = |it: &MediaFile| (it.address(), it.state) == (file.address(), file.state);
+        Ok(rows.iter().any(is_same))
     }
 
     /// A file that the storage lacks. One that is being deleted may have no bytes in any storage, so it counts only if
@@ -341,10 +347,10 @@ impl Media {
             for (file, is_held) in files.into_iter().zip(held) {
                 if is_held {
                     holds_any = true;
-                } else if is_stored(&file) {
-                    return Ok((holds_any, Some(file)));
-                } else {
+                } else if !is_stored(&file) {
                     lacking = Some(file);
+                } else if self.is_unchanged(&file).await? {
+                    return Ok((holds_any, Some(file)));
                 }
             }
         }
