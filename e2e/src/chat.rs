@@ -37,8 +37,12 @@ impl Chat {
 
     /// Installs or upgrades the Helm release with these values and flags.
     pub(crate) fn release(&self, values: &Value, flags: &str) -> Result<()> {
+        self.release_chart("charts/chat-cluster", values, flags)
+    }
+
+    pub(crate) fn release_chart(&self, chart: &str, values: &Value, flags: &str) -> Result<()> {
         let line = format!(
-            "helm upgrade --install {} charts/chat-cluster --values - {flags}",
+            "helm upgrade --install {} {chart} --values - {flags}",
             self.name
         );
         output(&mut self.kube.shell(&line), &values.to_string()).map(drop)

@@ -71,13 +71,25 @@ impl Harness {
             let line = format!("delete {what} --ignore-not-found --timeout={timeout}s");
             self.kube.kubectl(&line).map(drop)
         };
-        delete(&format!("namespaces --selector={OWNED}"))?;
+        let owned = format!("namespaces --selector={OWNED}");
+        (self.kube).kubectl(&format!(
+            "annotate {owned} --overwrite chat.dev/allow-deletion=true"
+        ))?;
+        delete(&owned)?;
         let release = &self.operator.kube;
         release.helm("uninstall chat-operator --ignore-not-found")?;
         delete(&format!(
             "{CRD} {BACKUP_CRD} namespace/{}",
             operator::NAMESPACE
         ))
+    }
+
+    /// Replaces the operator, its CRDs and all clusters with the operator of another chart and tag.
+    pub(crate) fn install_other_operator(&mut self, chart: &str, tag: &str) -> Result<()> {
+        self.uninstall()?;
+        (self.installed, self.shared) = (false, None);
+        let tags = format!("--set-string image.tag={tag},defaultImage.tag={tag}");
+        self.operator.install_chart(chart, &tags)
     }
 
     pub(crate) fn ensure_operator(&mut self) -> Result<()> {

@@ -1,5 +1,7 @@
 //! The names of the images under test.
 
+use std::path::PathBuf;
+
 #[derive(Clone, clap::Args)]
 pub(crate) struct Images {
     /// The prefix of the image names.
@@ -8,6 +10,12 @@ pub(crate) struct Images {
     /// The tag of the images.
     #[arg(long, default_value = env!("CARGO_PKG_VERSION"))]
     pub(crate) tag: String,
+    /// The tag of the previous release's images.
+    #[arg(long, requires = "previous_sources")]
+    pub(crate) previous_tag: Option<String>,
+    /// The folder with the sources of that release, for its charts.
+    #[arg(long, value_name = "FOLDER", requires = "previous_tag")]
+    pub(crate) previous_sources: Option<PathBuf>,
 }
 
 impl Images {

@@ -31,8 +31,12 @@ impl Operator {
 
     /// Installs or upgrades the release with the default values and these further Helm flags.
     pub(crate) fn install(&self, flags: &str) -> Result<()> {
+        self.install_chart("charts/chat-operator", flags)
+    }
+
+    pub(crate) fn install_chart(&self, chart: &str, flags: &str) -> Result<()> {
         self.kube.helm(&format!(
-            "upgrade --install chat-operator charts/chat-operator --create-namespace --wait {} {flags}",
+            "upgrade --install chat-operator {chart} --create-namespace --wait {} {flags}",
             self.image_flags
         ))?;
         self.leader().map(drop)

@@ -9,6 +9,7 @@ mod left_behind;
 mod lifecycle;
 mod membership;
 mod namespaces;
+mod previous_release;
 mod quick_start;
 mod recovery;
 mod releases;
@@ -80,6 +81,7 @@ pub(crate) const ALL: &[Scenario] = &[
     scenario("moved-destination", releases::moved_destination, "A new destination is green only with a backup, which can be restored by its time."),
     scenario("rehearsal", releases::rehearsal, "A restored copy adds no backup to those of its source until it is promoted."),
     scenario("lost-namespace", releases::lost_namespace, "One set of values serves the first install, kept volumes and a lost namespace."),
+    scenario("previous-release", previous_release::run, "The operator and then a cluster of the previous release are upgraded while clients chat."),
     scenario("operator-memory", figures::operator_memory, "Measures the operator's memory with 200 ChatClusters."),
 ];
 

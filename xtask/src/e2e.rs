@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 
 use crate::{
-    image, native, seaweedfs,
+    image, native, released, seaweedfs,
     steps::{answers, exit_code, target},
 };
 
@@ -74,6 +74,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut archives = images.write_product(&folder)?;
     archives.extend(images.write_test_images(&folder)?);
     archives.push(images.write_pause(&folder)?);
+    let names = &arguments.scenarios;
+    if names.is_empty() || names.iter().any(|it| it == "previous-release") {
+        archives.extend(images.write_previous(&folder)?);
+        let sources = released::export(released::PREVIOUS)?;
+        run.arg("--previous-sources").arg(sources);
+        run.args(["--previous-tag", released::PREVIOUS_VERSION]);
+    }
     let outcome = local::up(&archives).and_then(|()| run_scenarios(&mut run));
     if !arguments.keep {
         local::down()?;

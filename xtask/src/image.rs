@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use flate2::{Compression, write::GzEncoder};
 
 use crate::{
-    root,
+    released, root,
     steps::{cargo, must_pass, step, target},
 };
 
@@ -185,6 +185,18 @@ impl Options {
             self.write(folder, self.name("chat-e2e"), &[clients])?,
             self.write(folder, self.name("chatd-crash"), &[crash])?,
         ])
+    }
+
+    /// Builds the previous release, and writes its images with its version as their tag.
+    pub(crate) fn write_previous(&self, folder: &Path) -> Result<Vec<PathBuf>> {
+        let programs = Vec::from_iter(PRODUCT.iter().flat_map(|it| it.1).copied());
+        let built = released::build(released::PREVIOUS, &programs)?;
+        let write = |&(name, programs): &(&str, &[&str])| {
+            let paths = Vec::from_iter(programs.iter().map(|it| built.join(it)));
+            let name = [&self.repository, name, released::PREVIOUS_VERSION];
+            self.write(&folder.join("previous"), name, &paths)
+        };
+        PRODUCT.iter().map(write).collect()
     }
 
     /// Writes the sandbox image under the name that e2e/cluster/conf/containerd.toml expects.

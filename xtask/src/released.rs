@@ -11,6 +11,8 @@ use crate::{
 
 /// The commit of the previous release.
 pub(crate) const PREVIOUS: &str = "3b3db29e";
+/// Its version.
+pub(crate) const PREVIOUS_VERSION: &str = "0.1.6";
 
 /// Returns a folder with the sources of a commit.
 pub(crate) fn export(commit: &str) -> Result<PathBuf> {

@@ -110,7 +110,7 @@ pub(super) fn example(page: &str, field: &str, bucket: &Bucket) -> Result<Value>
 }
 
 /// Runs the commands of the backup page that contain `words`, in the namespace of `kube`.
-fn run_commands(kube: &Kube, words: &str) -> Result<()> {
+pub(super) fn run_commands(kube: &Kube, words: &str) -> Result<()> {
     let commands = block(BACKUP_PAGE, words)?;
     let commands = commands.replace("--timeout=1h", &format!("--timeout={}s", TIMEOUT.as_secs()));
     let mut shell = kube.shell(&commands);
