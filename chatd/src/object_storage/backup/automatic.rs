@@ -44,7 +44,9 @@ fn due_ms(jobs: &Backups, destination: u64, interval_ms: u64) -> Option<u64> {
     // A backup holds back merges, retention and purges, so they get as much time as it took, up to an interval.
     let rested_ms = ended_ms + ended_ms.saturating_sub(last.started_ms).min(interval_ms);
     let good = jobs.last_success.as_ref();
-    let overdue_ms = good.map_or(0, |it| ended_ms.saturating_sub(it.started_ms + interval_ms));
+    let overdue_ms = good.map_or(RETRY_MS * last.number, |it| {
+        ended_ms.saturating_sub(it.started_ms + interval_ms)
+    });
     let next_ms = match last.error {
         Some(_) => ended_ms + overdue_ms.max(RETRY_MS).min(interval_ms),
         None => last.started_ms + interval_ms,
@@ -167,6 +169,24 @@ mod tests {
         assert_eq!(due_s(Some(1_005), None, 7), Some(1_300));
         assert_eq!(due_s(Some(1_005), Some("full"), 7), Some(1_035));
         assert_eq!(due_s(Some(1_005), None, 8), Some(1_007));
+    }
+
+    #[test]
+    fn a_cluster_that_has_never_succeeded_retries_less_and_less_often() {
+        let due = |number| {
+            let job = BackupJob {
+                number,
+                ended_ms: Some(0),
+                error: Some("denied".into()),
+                ..BackupJob::default()
+            };
+            let jobs = Backups {
+                last_attempt: Some(job),
+                ..Backups::default()
+            };
+            due_ms(&jobs, 0, 300_000)
+        };
+        assert_eq!([1, 3, 99].map(due), [30_000, 90_000, 300_000].map(Some));
     }
 
     #[test]

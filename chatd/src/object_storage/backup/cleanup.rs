@@ -19,7 +19,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join3, stream}
 use object_store::path::Path;
 
 use super::contents::{Kind, List};
-use super::expiry::{Class, Dated, Policy};
+use super::expiry::{Class, Dated, Policy, may_have_lost_writes};
 use crate::object_storage::backup_format::encryption::BackupKeyError;
 use crate::object_storage::backup_format::layout::{self, Layout};
 use crate::object_storage::backup_format::manifest::{self, Manifest};
@@ -169,19 +169,6 @@ impl<'a> Cleanup<'a> {
         Ok(is_paused.then_some(settings.revision))
     }
 
-    /// Whether an ancestor's backup is newer than the restored one, and so has writes that this cluster lacks. Only
-    /// the age limit expires it.
-    fn has_lost_writes(&self, policy: Policy, cluster: u64, id: &str) -> bool {
-        let restored = (self.jobs.provenance.as_ref()).and_then(|it| it.backup.as_deref());
-        let created_ms = manifest::time_of_id(id).unwrap_or(0);
-        let age_s = self.job.started_ms.saturating_sub(created_ms) / 1_000;
-        cluster != self.jobs.cluster
-            && restored
-                .and_then(manifest::time_of_id)
-                .is_some_and(|it| it < created_ms)
-            && (policy.max_age_s == 0 || age_s < policy.max_age_s)
-    }
-
     /// Deletes the manifests of the backups that have expired. Those that cannot be read stay.
     pub(super) async fn expire(
         &mut self,
@@ -191,7 +178,9 @@ impl<'a> Cleanup<'a> {
     ) -> Result<()> {
         let repository = self.repository;
         let mut expired = self.expired(policy, is_full_check).await?;
-        expired.retain(|(cluster, id)| !self.has_lost_writes(policy, *cluster, id));
+        expired.retain(|(cluster, id)| {
+            !may_have_lost_writes(self.jobs, *cluster, id) || policy.is_old(id, self.job.started_ms)
+        });
         if !expired.is_empty()
             && let Some(paused_ms) = self.paused_ms().await?
         {

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use chatd_core::schema::command::backup::Backups;
+
 use crate::base::clock;
 use crate::object_storage::backup_format::manifest;
 
@@ -62,6 +64,19 @@ pub(super) struct Dated {
     pub(super) class: Class,
 }
 
+/// Whether a backup of an ancestor may have writes that this cluster lacks, so that no newer one takes its place. The
+/// cluster knows only where it left the history of its direct source.
+pub(super) fn may_have_lost_writes(jobs: &Backups, cluster: u64, id: &str) -> bool {
+    let of_source = jobs.provenance.as_ref().filter(|it| it.source == cluster);
+    let is_included = of_source
+        .and_then(|it| it.backup.as_deref())
+        .is_some_and(|restored| {
+            // IDs have whole seconds, so the order within one is unknown.
+            id == restored || manifest::time_of_id(id) < manifest::time_of_id(restored)
+        });
+    cluster != jobs.cluster && !is_included
+}
+
 /// Which backups stay. A value of 0 turns its rule off.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Policy {
@@ -77,6 +92,15 @@ impl Policy {
     /// Whether a backup can expire because others take its place.
     pub(super) const fn counts(self) -> bool {
         self.keep_last > 0 || self.keep_hourly > 0 || self.keep_daily > 0
+    }
+
+    /// Whether a backup has reached the age limit, or without one the age of the oldest backup of the default policy.
+    pub(super) fn is_old(self, id: &str, now_ms: u64) -> bool {
+        let limit_ms = match self.max_age_s {
+            0 => u64::from(DEFAULT_DAYS) * 24 * HOUR_MS,
+            seconds => seconds.saturating_mul(1_000),
+        };
+        manifest::time_of_id(id).is_some_and(|it| now_ms.saturating_sub(it) >= limit_ms)
     }
 
     /// The policy that a new backup of this class applies.
@@ -242,5 +266,39 @@ mod tests {
         assert_eq!(kept(2, 4, 3, 0), [0, 5, 35, 95, 155, 35 + 24 * 60]);
         assert_eq!(kept(2, 4, 3, 7_200), [0, 5, 35, 95]);
         assert_eq!(kept(0, 0, 3, 0)[10..], [50, 55, 35 + 24 * 60]);
+    }
+
+    #[test]
+    fn only_age_expires_the_backups_with_writes_that_a_restore_has_left_out() {
+        let [before, restored, same_second] =
+            ["04Z-00000009", "05Z-00000005", "05Z-00000001"].map(|it| format!("20260101T0000{it}"));
+        let provenance = chatd_core::schema::command::backup::Provenance {
+            source: 2,
+            backup: Some(restored.clone()),
+            ..Default::default()
+        };
+        let jobs = Backups {
+            cluster: 3,
+            ancestors: vec![1, 2],
+            provenance: Some(provenance),
+            ..Backups::default()
+        };
+        let lost = |cluster| {
+            [&before, &restored, &same_second].map(|it| may_have_lost_writes(&jobs, cluster, it))
+        };
+        assert_eq!(
+            [1, 2, 3].map(lost),
+            [[true; 3], [false, false, true], [false; 3]]
+        );
+
+        let created_ms = manifest::time_of_id(&restored).unwrap();
+        for (max_age_s, limit_ms) in [(0, 720 * HOUR_MS), (60, 60_000)] {
+            let policy = Policy {
+                max_age_s,
+                ..Policy::default()
+            };
+            assert!(!policy.is_old(&restored, created_ms + limit_ms - 1));
+            assert!(policy.is_old(&restored, created_ms + limit_ms));
+        }
     }
 }

@@ -147,10 +147,10 @@ async fn an_owner_with_a_verified_backup_expires_those_of_the_cluster_that_it_ha
     let manual = Manual::new(&members);
     let source = Node::start_with(manual.backing_up(&members).with_automatic_backups())?;
     let automatic = next_backup(&source, 0).await?.backup;
-    manual.run(&source, "chatctl backup create")?;
+    // The ID of a backup has whole seconds.
+    manual.run(&source, "sleep 1; chatctl backup create")?;
     let requested = last_success(&source).await?.backup;
     let cluster = admin(&source).backup(&requested).await?.cluster;
-    // The ID of a backup has whole seconds.
     manual.run(&source, "sleep 1; chatctl backup create")?;
     let later = last_success(&source).await?.backup;
     drop(source);
@@ -161,7 +161,7 @@ async fn an_owner_with_a_verified_backup_expires_those_of_the_cluster_that_it_ha
     let first = next_backup(&node, 0).await?;
     next_backup(&node, first.number).await?;
     ensure!(admin(&node).backup_report().await?.role == ClusterRole::Owner);
-    ensure!(ids(&node).await?[..2] == [&*automatic, &requested]);
+    ensure!(ids(&node).await?[..3] == [&*automatic, &requested, &later]);
 
     manual.run(&node, "chatctl backup verify")?;
     eventually(
