@@ -166,8 +166,10 @@ pub(super) fn note_upload(shard: &View<'_>, changes: &mut Changes) -> Stepped<()
 /// Forgets the earlier storage and the removed disks. Before feature level 7 there is no row, and it writes nothing.
 pub(super) fn forget(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     if let Some(mut places) = shard.load::<Places>(&key())? {
-        (places.earlier_media, places.media_left_ms) = (Vec::new(), 0);
-        places.needs_search = false;
+        // Until the search has ended, the earlier storage may have the only copy of a file.
+        if !places.needs_search {
+            (places.earlier_media, places.media_left_ms) = (Vec::new(), 0);
+        }
         put_with_disks(places, &[], changes);
     }
     Ok(())

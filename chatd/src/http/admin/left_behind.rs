@@ -55,6 +55,12 @@ fn earlier_media(jobs: &Backups) -> Option<String> {
                     new one.";
         return Some(wait.into());
     }
+    if places.earlier_media.iter().any(|it| it.digest == 0) {
+        return Some(format!(
+            "`media.url` lacks a file, which is lost or in a storage from before feature level 7: if there is such a \
+             storage, copy its folder `files` to `media.url` and delete it, {FORGET}"
+        ));
+    }
     let urls = Vec::from_iter(places.earlier_media.iter().map(|it| it.url.as_str())).join(", ");
     Some(format!(
         "An earlier media storage still holds files ({urls}): unless it is the present storage under another name, or \

@@ -229,6 +229,12 @@ fn check_places(places: &Places, receipt: &mut Receipt) {
     let Some(purged_ms) = receipt.purged_ms else {
         return;
     };
+    if places.needs_search && places.media_left_ms == 0 {
+        receipt.stage = Stage::Purged;
+        receipt
+            .waiting_for
+            .push("the search of `media.url` for every file".into());
+    }
     let has_files = places.earlier_media_may_hold(receipt.removed_ms.unwrap_or(purged_ms));
     for (holds, place) in [
         (places.disk_count != 0, "the disks of removed nodes"),

@@ -190,6 +190,13 @@ impl Media {
         found.has_files = (places.has_files || !is_recorded) && self.has_rows().await?;
         if !is_recorded {
             self.record(found.clone()).await?;
+        } else if let Some(media) = places
+            .media
+            .as_ref()
+            .filter(|_| places.needs_search && !found.has_files)
+        {
+            // No file is left to search for.
+            self.end_search(media.digest, false).await?;
         }
         let off = "The cluster has media files, which it cannot erase without their storage: set `media.url` to that \
                    storage, and leave `media.enabled` on.";
@@ -227,20 +234,26 @@ impl Media {
         if let Some(previous) = previous.filter(|_| lacks_files) {
             return Ok(lacking_from(&previous.url));
         }
-        let digest = location.place.digest;
-        let searched = BackupStep::MediaSearched(MediaSearched {
+        self.end_search(location.place.digest, lacks_files).await?;
+        Ok(Verdict::Right)
+    }
+
+    async fn end_search(&self, digest: u64, lacks_files: bool) -> Result<(), Refusal> {
+        let searched = MediaSearched {
             digest,
             lacks_files,
-        });
-        backup_jobs::update(&self.caller, searched).await?;
-        Ok(Verdict::Right)
+        };
+        backup_jobs::update(&self.caller, BackupStep::MediaSearched(searched)).await
     }
 
     /// Whether the files have moved away from this storage, and nothing shows that they are to move back.
     async fn is_left(&self, places: &Places) -> Result<bool, Refusal> {
         let own = self.location.place.digest;
+        let earlier = &places.earlier_media;
+        let is_earlier = earlier.iter().any(|it| it.digest == own)
+            || (!earlier.is_empty() && places.previous_names.contains(&own));
         Ok(places.probe != 0
-            && places.earlier_media.iter().any(|it| it.digest == own)
+            && is_earlier
             && !self.has_probe(places).await?
             && self.object_bytes(ACCEPT_LOSS.into()).await?.is_none())
     }

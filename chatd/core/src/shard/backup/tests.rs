@@ -7,7 +7,7 @@ use super::*;
 use crate::runtime::fixtures::world::World;
 use crate::schema::command::Command;
 use crate::schema::command::compaction::RunName;
-use crate::schema::command::places::{DiskNames, MediaFound, MediaPlace, Places};
+use crate::schema::command::places::{DiskNames, MediaFound, MediaPlace, MediaSearched, Places};
 use crate::schema::settings::Bootstrap;
 use crate::shard::restore;
 
@@ -242,6 +242,21 @@ fn an_earlier_media_storage_counts_until_an_operator_forgets_it() {
         only_destination: Some(0),
         ..EndBackupJob::default()
     };
+    let BackupStep::MediaFound(mut found) = moved(9, true) else {
+        unreachable!()
+    };
+    found.needs_search = true;
+    step(&mut world, BackupStep::MediaFound(found));
+    apply(&mut world, forget.clone());
+    let searched = MediaSearched {
+        digest: 9,
+        lacks_files: false,
+    };
+    assert!(
+        step(&mut world, BackupStep::MediaSearched(searched))
+            .0
+            .earlier_media_may_hold(u64::MAX)
+    );
     apply(&mut world, forget);
     let (places, names) = step(&mut world, BackupStep::FirstUpload(()));
     assert!(!places.earlier_media_may_hold(u64::MAX) && places.disk_count == 0);

@@ -309,6 +309,12 @@ pub(super) async fn forget_earlier_backups(
         ));
     }
     let jobs = backup_jobs::read(&caller).await.map_err(refused)?;
+    if jobs.places.as_ref().is_some_and(|it| it.needs_search) {
+        return Err(conflict(
+            "the nodes have not yet found every media file in `media.url`: keep the earlier storage, and see `chatctl backup status`"
+                .into(),
+        ));
+    }
     let ownership = &admin.parts.ownership;
     if ownership.has_earlier_backups(&jobs.ancestors).await {
         return Err(conflict(

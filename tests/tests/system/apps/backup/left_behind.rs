@@ -168,6 +168,8 @@ fn a_move_notices_late_files_and_a_node_with_the_earlier_url_does_not_undo_it() 
     restart_with(&mut node, &[&url("media", &new)])?;
     until_left_behind(&node, "lacks files of this cluster");
     ensure!(!report(&node).to_string().contains("delete them"));
+    let (status, refusal) = admin(&node, "DELETE", "/v1/earlier-backups", &Value::Null);
+    ensure!(status == 409, "{refusal}");
     copy_directory(&old.join("files"), &new.join("files"))?;
     until_left_behind(&node, &format!("still holds files ({})", old.display()));
 
