@@ -246,6 +246,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         let keys = source.follow(Arc::clone(&authenticator));
         tokio::spawn(watchdog.task("keys", keys));
     }
+    authentication::end_sessions_of_withdrawn_keys(&admin);
     let shared = shared(settings, &shards, &admin, heartbeat, authenticator, &apps)?;
     shard_startup::spawn_tasks(settings, &admin, &shards, &shared.media)?;
     let backends = spawn_overload(&admin, &admission, &shared, settings);

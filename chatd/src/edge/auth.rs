@@ -19,6 +19,7 @@ use std::{
         Arc, Once,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
@@ -53,6 +54,8 @@ const CLOCK_SKEW_MS: u64 = 30_000;
 const RETRYABLE_SKEW_MS: u64 = 5 * 60_000;
 /// The pause before a client retries a login that failed for a passing reason.
 const RETRY_AFTER_MS: u64 = 2_000;
+/// How often the node looks for keys that have been withdrawn.
+const WITHDRAWAL_POLL: Duration = Duration::from_secs(1);
 /// The prefix of a name that stands for a longer `sub`.
 const HASHED_NAME_PREFIX: &str = "sub-sha256:";
 
@@ -186,18 +189,13 @@ impl Authenticator {
             return self.check_dev(name.trim_end_matches(['\r', '\n']), now);
         }
         let token = token.trim_prefix("Bearer ").trim();
-        let is_own = self
-            .rules
-            .issuer
-            .as_ref()
-            .is_some_and(|it| it.has_signed(token));
-        let (claims, kid) = if is_own {
-            (Jwt::parse(token)?.claims()?, None)
-        } else {
-            self.verified(token)?
+        let own_key = self.rules.issuer.as_ref().and_then(|it| it.verify(token));
+        let (claims, kid, key_digest) = match own_key {
+            Some(digest) => (Jwt::parse(token)?.claims()?, None, digest),
+            None => self.verified(token)?,
         };
         let app = claims.app.as_deref().unwrap_or(DEFAULT_APP);
-        if !is_own {
+        if own_key.is_none() {
             self.check_signer(app, kid.as_deref(), claims.issuer.as_deref())?;
         }
         self.check_audience(claims.audiences.as_deref())?;
@@ -206,13 +204,33 @@ impl Authenticator {
         // A time of issue in another unit would pass every revocation of the user's tokens.
         let issued_ms = (claims.issued_ms).filter(|ms| *ms <= now.unix_ms + RETRYABLE_SKEW_MS);
         let mut identity = identity(app, &name, claims.device, issued_ms, claims.expires_ms)?;
-        identity.token_digest = digest_of(token);
+        (identity.token_digest, identity.key_digest) = (digest_of(token), key_digest);
         Ok(identity)
     }
 
-    /// Takes new keys; sessions that are open go on until their tokens expire.
     fn replace_keys(&self, keys: Keys) {
         self.keys.store(Arc::new(keys));
+    }
+
+    /// Whether the key of a session's token still verifies tokens.
+    pub(crate) fn accepts(&self, key_digest: u64) -> bool {
+        key_digest == 0
+            || (self.rules.issuer.iter()).any(|it| it.key_digest() == key_digest)
+            || self.keys.load().digests().any(|it| it == key_digest)
+    }
+
+    /// Calls `notify` whenever a key has stopped verifying tokens. It never returns.
+    pub(crate) async fn watch_withdrawals(self: Arc<Self>, notify: impl Fn()) {
+        let mut before = Vec::new();
+        loop {
+            let mut now = Vec::from_iter(self.keys.load().digests());
+            now.extend(self.rules.issuer.iter().map(|it| it.key_digest()));
+            if !before.iter().all(|it| now.contains(it)) {
+                notify();
+            }
+            before = now;
+            tokio::time::sleep(WITHDRAWAL_POLL).await;
+        }
     }
 
     /// Whether anybody can log in: keys are known, or none are needed.
@@ -315,8 +333,8 @@ impl Authenticator {
         Ok(name)
     }
 
-    /// The claims, if one of our keys signed them, and the name of that key.
-    fn verified(&self, token: &str) -> Result<(Claims, Option<String>), Rejection> {
+    /// The claims, if one of our keys signed them, and the name and digest of that key.
+    fn verified(&self, token: &str) -> Result<(Claims, Option<String>, u64), Rejection> {
         let jwt = Jwt::parse(token)?;
         let keys = self.keys.load();
         if self.awaits_keys(&keys) {
@@ -330,7 +348,7 @@ impl Authenticator {
             return Err(Rejection::malformed(ambiguous));
         }
         if let Some(key) = candidates.iter().find(|key| jwt.is_signed_by(key)) {
-            return Ok((jwt.claims()?, key.kid.clone()));
+            return Ok((jwt.claims()?, key.kid.clone(), key.digest));
         }
         let rejection = if kid.is_some() && !candidates.is_empty() {
             let wrong = "the token's signature is wrong: send the token whole and unchanged";
@@ -350,9 +368,7 @@ impl Authenticator {
 /// Identifies a JWT, and is never 0. It omits the signature, because a holder can alter that of ECDSA.
 fn digest_of(token: &str) -> u64 {
     let signed = token.rsplit_once('.').map_or(token, |(signed, _)| signed);
-    let hash = blake3::hash(signed.as_bytes());
-    let first = hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
-    u64::from_be_bytes(*first).max(1)
+    keys::short_digest(signed.as_bytes())
 }
 
 fn keys_unavailable(error: Option<String>) -> Rejection {
@@ -415,6 +431,7 @@ fn identity(
         expires_ms,
         issued_ms,
         token_digest: 0,
+        key_digest: 0,
     })
 }
 

@@ -235,11 +235,22 @@ impl<T: Transport> Connection<T> {
             let stops = "the server is shutting down: connect again";
             self.end(now, Refusal::new(Code::GoingAway, stops), out);
         }
+        if signals.has(Signal::Keys) {
+            self.check_key(now, out);
+        }
         self.ending |= signals.has(Signal::Ending);
         if signals.has(Signal::Due) {
             self.due(now, out);
         }
         signals.any()
+    }
+
+    /// Ends a session whose token was signed by a key that has been withdrawn, as after a leak.
+    fn check_key(&mut self, now: Now, out: &mut Vec<Output>) {
+        if !self.shared.authenticator.accepts(self.session.key_digest()) {
+            let gone = "the token's signing key is no longer accepted: connect with a new token";
+            self.end(now, Refusal::new(Code::TokenExpired, gone), out);
+        }
     }
 
     fn due(&mut self, now: Now, out: &mut Vec<Output>) {
@@ -325,6 +336,8 @@ impl<T: Transport> Connection<T> {
         self.step(now, Input::Authenticated(result), out);
         if valid {
             self.place.token_is_valid();
+            // The signal may have come between the verification and now.
+            self.check_key(now, out);
         }
         if let (Some(user), Some(app)) = (self.session.user(), self.session.app()) {
             self.registration.mailbox().note_user(user, app);

@@ -7,8 +7,10 @@ use anyhow::{Result, ensure};
 use crate::edge::auth::keys::{Keys, Limits};
 use crate::edge::auth::source::Source;
 use crate::edge::auth::{Authenticator, Rules};
+use crate::http::admin::state::Admin;
 use crate::settings::Settings;
 use crate::settings::signer::{By, Signer};
+use crate::shards::mailboxes::Signal;
 use crate::telemetry::metrics::Metrics;
 
 /// The authenticator, and the source that the caller must follow if there is one.
@@ -37,6 +39,15 @@ pub(super) fn authenticator(
     let keys = keys.unwrap_or_default();
     let authenticator = Authenticator::new(rules, keys, budget, Arc::clone(metrics));
     Ok((Arc::new(authenticator), source))
+}
+
+/// Makes the sessions check their tokens' keys whenever one has been withdrawn.
+pub(super) fn end_sessions_of_withdrawn_keys(admin: &Admin) {
+    let parts = &admin.parts;
+    let sessions = Arc::clone(&parts.sessions);
+    let notify = move || sessions.signal_all(Signal::Keys);
+    let watch = Arc::clone(&parts.authenticator).watch_withdrawals(notify);
+    tokio::spawn(parts.watchdog.task("withdrawn keys", watch));
 }
 
 /// The source of keys, with the keys that are known without a network request.

@@ -36,6 +36,8 @@ pub struct Identity {
     pub issued_ms: Option<u64>,
     /// A hash of the token. It is 0 if anybody can make such a token.
     pub token_digest: u64,
+    /// A hash of the key that has signed the token, or 0 for a `dev:` token. It is not sent to other nodes.
+    pub key_digest: u64,
 }
 
 impl Identity {
@@ -50,6 +52,7 @@ impl Identity {
             expires_ms: u64::MAX,
             issued_ms: None,
             token_digest: 0,
+            key_digest: 0,
         }
     }
 

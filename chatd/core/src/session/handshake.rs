@@ -191,7 +191,7 @@ impl Session {
         if let Some(identity) = self.identity.as_mut().map(|it| &mut it.identity) {
             identity.expires_ms = new.expires_ms;
             identity.issued_ms = new.issued_ms;
-            identity.token_digest = new.token_digest;
+            (identity.token_digest, identity.key_digest) = (new.token_digest, new.key_digest);
         }
         let Some(account) = record.map(Box::new) else {
             self.extend_to_token(now);

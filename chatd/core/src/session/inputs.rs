@@ -106,6 +106,12 @@ impl Session {
         self.identity.as_ref().map(|identity| identity.app.as_str())
     }
 
+    /// The [`key_digest`](crate::rpc::session::Identity::key_digest) of the session's newest token, or 0 before the first.
+    #[must_use]
+    pub fn key_digest(&self) -> u64 {
+        self.identity.as_ref().map_or(0, |it| it.key_digest)
+    }
+
     /// What the session's requests have cost since it began, in the units of [`crate::rpc::cost`].
     #[must_use]
     pub const fn spent(&self) -> u64 {

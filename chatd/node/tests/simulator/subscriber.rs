@@ -221,6 +221,7 @@ impl Subscriber {
                             expires_ms: u64::MAX,
                             issued_ms: Some(issued_ms),
                             token_digest: 0,
+                            key_digest: 0,
                         })))
                     }
                     Output::Media { .. } | Output::Hook(_) => {

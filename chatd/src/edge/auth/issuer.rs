@@ -13,7 +13,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_proto::ids::DeviceId;
 use serde_json::json;
 
-use super::keys::issuer_kid;
+use super::keys::{issuer_kid, short_digest};
 use crate::base::{key_file, reload};
 
 /// The node's own token issuer. Its tokens are valid in every app, whatever `auth.issuer` and
@@ -29,6 +29,7 @@ struct SigningKey {
     pair: Ed25519KeyPair,
     /// The encoded header of every token, with the dot that follows it.
     header: String,
+    digest: u64,
 }
 
 impl SigningKey {
@@ -36,7 +37,12 @@ impl SigningKey {
         let kid = issuer_kid(pair.public_key().as_ref());
         let header = json!({"alg": "EdDSA", "typ": "JWT", "kid": kid});
         let header = URL_SAFE_NO_PAD.encode(header.to_string()) + ".";
-        Self { pair, header }
+        let digest = short_digest(pair.public_key().as_ref());
+        Self {
+            pair,
+            header,
+            digest,
+        }
     }
 
     fn read(path: &Path) -> Result<Self> {
@@ -106,16 +112,19 @@ impl Issuer {
         format!("{signed}.{signature}")
     }
 
-    /// Whether this issuer signed the token.
-    pub(super) fn has_signed(&self, token: &str) -> bool {
+    pub(super) fn key_digest(&self) -> u64 {
+        self.key.load().digest
+    }
+
+    /// The digest of this issuer's key, if that has signed the token.
+    pub(super) fn verify(&self, token: &str) -> Option<u64> {
         let own = self.key.load();
-        let parts = token
+        let (signed, signature) = token
             .rsplit_once('.')
-            .filter(|_| token.starts_with(&own.header));
-        parts.is_some_and(|(signed, signature)| {
-            let key = UnparsedPublicKey::new(&ED25519, own.pair.public_key());
-            let signature = URL_SAFE_NO_PAD.decode(signature).unwrap_or_default();
-            key.verify(signed.as_bytes(), &signature).is_ok()
-        })
+            .filter(|_| token.starts_with(&own.header))?;
+        let key = UnparsedPublicKey::new(&ED25519, own.pair.public_key());
+        let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
+        key.verify(signed.as_bytes(), &signature).ok()?;
+        Some(own.digest)
     }
 }

@@ -33,6 +33,7 @@ pub(super) struct Key {
     pub(super) kid: Option<String>,
     /// The `kid` of the tokens that the server API has signed with this key, if it is an Ed25519 key.
     issuer_kid: Option<String>,
+    pub(super) digest: u64,
     pub(super) algorithm: Algorithm,
     pub(super) key: DecodingKey,
     /// The JWK has the member `chatd_own`, with which the operator marks the keys that it has generated.
@@ -90,6 +91,10 @@ impl Keys {
     /// Whether the cluster's operator has generated all keys.
     pub(crate) fn are_own(&self) -> bool {
         !self.is_empty() && self.usable.iter().all(|key| key.is_own)
+    }
+
+    pub(super) fn digests(&self) -> impl Iterator<Item = u64> {
+        self.usable.iter().map(|key| key.digest)
     }
 
     pub(crate) fn kids(&self) -> Vec<&str> {
@@ -190,13 +195,22 @@ fn key(jwk: &Value, limits: Limits) -> Result<Key, String> {
         ));
     }
     let point = member(jwk, "x").ok().filter(|_| algorithm == EdDSA);
+    let public = ["x", "y", "n"].map(|name| member(jwk, name).unwrap_or_default());
     Ok(Key {
         kid,
+        digest: short_digest(&public.concat()),
         issuer_kid: point.as_deref().map(issuer_kid),
         algorithm,
         key,
         is_own: jwk["chatd_own"] == true,
     })
+}
+
+/// Identifies a public key or a token, and is never 0.
+pub(super) fn short_digest(bytes: &[u8]) -> u64 {
+    let hash = blake3::hash(bytes);
+    let first = hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
+    u64::from_be_bytes(*first).max(1)
 }
 
 /// The `kid` with which the server API names its public key.

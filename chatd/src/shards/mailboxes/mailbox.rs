@@ -103,6 +103,8 @@ pub enum Signal {
     Redirect = 32,
     /// The node has a new shard map.
     Map = 64,
+    /// A key no longer verifies tokens.
+    Keys = 128,
 }
 
 /// One session's queue. Any thread may add messages, and only the session's connection removes them.

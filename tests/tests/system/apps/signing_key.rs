@@ -1,6 +1,6 @@
 //! Tests that a replaced key stops working while the node runs.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_tests::{frames::hello, http, node::Node, scratch, wait::until, websocket::Client};
@@ -41,13 +41,18 @@ async fn a_replaced_signing_key_verifies_tokens_only_while_the_key_set_lists_it(
     let issue = || text(&api.post("/users/ann/tokens", json!({}))["token"]).to_owned();
     let header = |token: &str| token.split('.').next().map(str::to_owned);
     let of_old = issue();
+    let mut open = Client::attach(&node, Encoding::Json, &hello(&of_old)).await;
 
     fs::write(&key_file, new.serialize_pem()).unwrap();
     until("the new key signs", || header(&issue()) != header(&of_old));
-    assert!(is_accepted(&node, &of_old).await);
+    // The node looks for withdrawn keys once a second.
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    open.send_text(2, "ann", "still open").await;
+    let mut open = Client::attach(&node, Encoding::Json, &hello(&of_old)).await;
 
     fs::write(&set_file, key_set(&[&new])).unwrap();
     node.wait_for_log("read new keys").unwrap();
+    assert_eq!(open.closed().await.code, 4201);
     assert!(!is_accepted(&node, &of_old).await);
 
     fs::write(&key_file, "no key").unwrap();

@@ -89,16 +89,17 @@ async fn keys_in_a_file_are_read_again_while_the_node_runs() {
 
     fs::write(&file, &new.set).unwrap();
     node.until(|| node.log().contains("read new keys"));
-    assert!(send_hello(&node, &new.token("bob", 600)).await.is_ok());
+    let mut carol = send_hello(&node, &new.token("carol", 600)).await.unwrap();
+    assert_eq!(alice.closed().await.code, 4201);
     assert_eq!(
         send_hello(&node, &old.token("bob", 600)).await.err(),
         Some(4200)
     );
-    // Broken keys change nothing, and an open session is not touched by any of it.
+    // Broken keys change nothing, and do not end a session.
     fs::write(&file, "{").unwrap();
     node.until(|| node.log().contains("the old keys stay in use"));
     assert!(send_hello(&node, &new.token("bob", 600)).await.is_ok());
-    alice.send_text(2, "alice", "still here").await;
+    carol.send_text(2, "carol", "still here").await;
     assert!(
         !node.log().contains(&new.token("bob", 600)[..40]),
         "no token in the log"

@@ -401,6 +401,7 @@ impl Codec for Attach {
                 expires_ms: Codec::take(from)?,
                 issued_ms: None,
                 token_digest: 0,
+                key_digest: 0,
             },
             device: Codec::take(from)?,
             resume: Codec::take(from)?,

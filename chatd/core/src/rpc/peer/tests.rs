@@ -45,6 +45,7 @@ fn attach(resume: Option<Resume>) -> Request {
         expires_ms: u64::MAX,
         issued_ms: None,
         token_digest: 0,
+        key_digest: 0,
     };
     Request::Attach(Box::new(Attach {
         session,
