@@ -52,6 +52,7 @@ impl Applier<'_> {
         applied: &mut Applied,
     ) -> Result<(), ApplyError> {
         let api = |kind: Kind| kind.api(self.client, &self.cluster.namespace);
+        let contact = self.observed.contact;
         match action {
             Action::Apply(object) => self.apply(object, applied).await,
             Action::Create(Object {
@@ -89,7 +90,6 @@ impl Applier<'_> {
                 self.delete(Kind::Pod, name, params).await
             }
             Action::ChangeMembership(change) => {
-                let contact = self.observed.contact;
                 let target = self.target(contact)?;
                 let answer = self.nodes.change_membership(&target, change).await;
                 answer
@@ -129,7 +129,6 @@ impl Applier<'_> {
                     .map_err(|cause| self.node_failure(*ordinal, cause))
             }
             Action::StartBackup(request) => {
-                let contact = self.observed.contact;
                 let answer = self
                     .nodes
                     .start_backup(&self.target(contact)?, request)
@@ -137,15 +136,11 @@ impl Applier<'_> {
                 answer.map_err(|cause| self.node_failure(contact, cause))
             }
             Action::SetRemovedDisks(disks) => {
-                let contact = self.observed.contact;
-                let answer = self
-                    .nodes
-                    .set_removed_disks(&self.target(contact)?, disks)
-                    .await;
+                let target = self.target(contact)?;
+                let answer = self.nodes.set_removed_disks(&target, disks).await;
                 answer.map_err(|cause| self.node_failure(contact, cause))
             }
             Action::Promote => {
-                let contact = self.observed.contact;
                 let answer = self.nodes.promote(&self.target(contact)?).await;
                 answer.map_err(|cause| self.node_failure(contact, cause))
             }

@@ -48,20 +48,7 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
             "DrainCancelled",
             format!("The operator cancelled the drain of pod {}.", pod(ordinal)),
         ),
-        Action::SetRetention(_) => {
-            let outcome = observed.retention.as_ref()?.pending.as_ref()?;
-            let change = outcome.change;
-            let warning = outcome
-                .warning
-                .as_ref()
-                .map(|it| format!(" However, {it}."));
-            let (from, to, share) = (change.previous, change.retention, change.deleted_share());
-            let note = format!(
-                "The operator changed retention from {from} to {to}, which deletes {share} at once, and whatever passes a limit from then on.{}",
-                warning.unwrap_or_default()
-            );
-            ("RetentionChanged", note)
-        }
+        Action::SetRetention(_) => ("RetentionChanged", retention_note(observed)?),
         Action::ChangeMembership(change) => return Some(for_membership(cluster, observed, change)),
         Action::Delete {
             kind: Kind::PersistentVolumeClaim,
@@ -122,6 +109,19 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
         _ => return None,
     };
     Some(event(EventType::Normal, reason, note))
+}
+
+fn retention_note(observed: &Observed) -> Option<String> {
+    let outcome = observed.retention.as_ref()?.pending.as_ref()?;
+    let change = outcome.change;
+    let warning = outcome
+        .warning
+        .as_ref()
+        .map_or_default(|it| format!(" However, {it}."));
+    let (from, to, share) = (change.previous, change.retention, change.deleted_share());
+    Some(format!(
+        "The operator changed retention from {from} to {to}, which deletes {share} at once, and whatever passes a limit from then on.{warning}"
+    ))
 }
 
 fn for_deleted_claim(cluster: &Cluster, observed: &Observed, name: &str) -> Option<Event> {

@@ -1,5 +1,10 @@
 //! The `ChatBackup` custom resource.
 
+#![expect(
+    clippy::duplicated_attributes,
+    reason = "several columns have one type"
+)]
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::CustomResource;
 use schemars::JsonSchema;

@@ -17,7 +17,9 @@ impl World {
     pub(crate) fn settings(&self, pod: &Key) -> Value {
         let name = &self.objects[pod]["metadata"]["annotations"]["chat.dev/config"];
         let map = self.objects.get(&key("configmaps", &pod.1, text(name)));
-        map.map_or_default(|it| serde_yaml::from_str(text(&it["data"]["chatd.yaml"])).unwrap())
+        map.map_or_default(|it| {
+            serde_yaml::from_str(text(&it["data"]["chatd.yaml"])).expect("settings")
+        })
     }
 
     /// The Secret that a pod mounts as this volume.
