@@ -126,6 +126,13 @@ impl Keys {
     }
 }
 
+/// Whether this is a well-formed set without any key.
+pub(super) fn lists_none(bytes: &[u8]) -> bool {
+    let text = chat_input::text::decode(bytes).unwrap_or_default();
+    serde_json::from_str::<Value>(&text)
+        .is_ok_and(|set| set["keys"].as_array().is_some_and(Vec::is_empty))
+}
+
 pub(super) fn too_long(limits: Limits) -> String {
     let limit = limits.set_bytes;
     format!("it is longer than the {limit} bytes of auth.jwks_bytes; raise that setting")

@@ -13,7 +13,7 @@ use anyhow::{Result, anyhow};
 
 use super::Authenticator;
 use super::fetch::Fetcher;
-use super::keys::{Keys, Limits};
+use super::keys::{self, Keys, Limits};
 use super::rejection::KEYS_UNAVAILABLE;
 use crate::base::file_descriptors;
 
@@ -116,6 +116,11 @@ impl Source {
         };
         if loaded.as_ref() == Some(&bytes) {
             return Ok(());
+        }
+        // An empty list in a file withdraws the last key. From a provider it is more likely an outage.
+        if matches!(self.location, Location::File(_)) && keys::lists_none(&bytes) {
+            authenticator.replace_keys(Keys::default());
+            *loaded = None;
         }
         let keys = Keys::parse(&bytes, self.limits)?;
         let (source, described) = (&self.name, keys.describe());

@@ -100,6 +100,8 @@ async fn keys_in_a_file_are_read_again_while_the_node_runs() {
     node.until(|| node.log().contains("the old keys stay in use"));
     assert!(send_hello(&node, &new.token("bob", 600)).await.is_ok());
     carol.send_text(2, "carol", "still here").await;
+    fs::write(&file, r#"{"keys": []}"#).unwrap();
+    assert_eq!(carol.closed().await.code, 4201);
     assert!(
         !node.log().contains(&new.token("bob", 600)[..40]),
         "no token in the log"
