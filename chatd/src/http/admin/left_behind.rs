@@ -3,6 +3,7 @@
 use chat_admin::BackupReport;
 use chatd_core::base::level::Feature;
 use chatd_core::schema::command::backup::Backups;
+use chatd_core::schema::command::places::{MediaPlace, Places};
 
 use super::state::Admin;
 use crate::object_storage::destination::Destination;
@@ -16,7 +17,7 @@ pub(super) fn fill(admin: &Admin, jobs: &Backups, report: &mut BackupReport) {
     // The earlier locations of a copy are those of its source.
     if !(jobs.provenance.as_ref()).is_some_and(|it| it.role().acts_as_copy()) {
         sentences.extend(backups(jobs, admin.backups.get().map(Destination::digest)));
-        sentences.extend(earlier_media(jobs));
+        sentences.extend(jobs.places.iter().flat_map(earlier_media));
     }
     if !jobs.removed_disks.is_empty() {
         let names = jobs.removed_disks.join(", ");
@@ -48,22 +49,22 @@ fn backups(jobs: &Backups, destination: Option<u64>) -> Option<String> {
     }
 }
 
-fn earlier_media(jobs: &Backups) -> Option<String> {
-    let places = jobs.places.as_ref().filter(|it| it.media_left_ms != 0)?;
-    if places.needs_search {
+fn earlier_media(places: &Places) -> Vec<String> {
+    if places.needs_search && places.media_left_ms != 0 {
         let wait = "The media files have moved: keep the earlier storage until the nodes have found every file in the \
                     new one.";
-        return Some(wait.into());
+        return vec![wait.into()];
     }
-    if places.earlier_media.iter().any(|it| it.digest == 0) {
-        return Some(format!(
+    let sentence = |place: &MediaPlace| match place.digest {
+        0 => format!(
             "`media.url` lacks a file, which is lost or in a storage from before feature level 7: if there is such a \
              storage, copy its folder `files` to `media.url` and delete it, {FORGET}"
-        ));
-    }
-    let urls = Vec::from_iter(places.earlier_media.iter().map(|it| it.url.as_str())).join(", ");
-    Some(format!(
-        "An earlier media storage still holds files ({urls}): unless it is the present storage under another name, or \
-         another cluster needs the files, delete them, {FORGET}"
-    ))
+        ),
+        _ => format!(
+            "An earlier media storage still holds files ({}): unless it is the present storage under another name, or \
+             another cluster needs the files, delete them, {FORGET}",
+            place.url
+        ),
+    };
+    places.earlier_media.iter().map(sentence).collect()
 }

@@ -30,8 +30,9 @@ pub(super) struct Automatic<'a> {
     pub(super) ownership: &'a Ownership,
 }
 
-/// When the next backup is due, in ms since 1970, or `None` while a job runs. `destination` is a digest.
-fn due_ms(jobs: &Backups, destination: u64, interval_ms: u64) -> Option<u64> {
+/// When the next backup is due, in ms since 1970, or `None` while a job runs. `destination` is a digest, and
+/// `since_ms` is when this node began its schedule.
+fn due_ms(jobs: &Backups, destination: u64, interval_ms: u64, since_ms: u64) -> Option<u64> {
     let free_ms = match &jobs.job {
         Some(job) => job.ended_ms? + MIN_PAUSE_MS,
         None => 0,
@@ -44,9 +45,8 @@ fn due_ms(jobs: &Backups, destination: u64, interval_ms: u64) -> Option<u64> {
     // A backup holds back merges, retention and purges, so they get as much time as it took, up to an interval.
     let rested_ms = ended_ms + ended_ms.saturating_sub(last.started_ms).min(interval_ms);
     let good = jobs.last_success.as_ref();
-    let overdue_ms = good.map_or(RETRY_MS * last.number, |it| {
-        ended_ms.saturating_sub(it.started_ms + interval_ms)
-    });
+    let missed_ms = good.map_or(since_ms, |it| it.started_ms + interval_ms);
+    let overdue_ms = ended_ms.saturating_sub(missed_ms);
     let next_ms = match last.error {
         Some(_) => ended_ms + overdue_ms.max(RETRY_MS).min(interval_ms),
         None => last.started_ms + interval_ms,
@@ -61,8 +61,9 @@ impl Automatic<'_> {
             return;
         }
         let interval_ms = self.destination.interval_s * 1_000;
+        let since_ms = clock::now().unix_ms;
         loop {
-            self.until_due(interval_ms).await;
+            self.until_due(interval_ms, since_ms).await;
             match self.begin().await {
                 Ok(true) => continue,
                 Ok(false) => {}
@@ -77,7 +78,7 @@ impl Automatic<'_> {
     }
 
     /// Waits until a backup is due, and this cluster may write it.
-    async fn until_due(&self, interval_ms: u64) {
+    async fn until_due(&self, interval_ms: u64, since_ms: u64) {
         let (caller, ownership) = (self.caller, self.ownership);
         let mut planned: Option<(u64, Instant)> = None;
         loop {
@@ -87,7 +88,8 @@ impl Automatic<'_> {
                 continue;
             }
             let jobs = backup_jobs::peek(caller).await.ok();
-            let due = jobs.and_then(|it| due_ms(&it, self.destination.digest(), interval_ms));
+            let due =
+                jobs.and_then(|it| due_ms(&it, self.destination.digest(), interval_ms, since_ms));
             let Some(due) = due else { continue };
             planned.take_if(|(earlier, _)| *earlier != due);
             // The bound keeps a clock that was set back from stopping the backups.
@@ -159,12 +161,12 @@ mod tests {
             job,
             ..Backups::default()
         };
-        due_ms(&jobs, destination, 300_000).map(|it| it / 1_000)
+        due_ms(&jobs, destination, 300_000, 0).map(|it| it / 1_000)
     }
 
     #[test]
     fn a_backup_is_due_after_the_interval_and_sooner_after_a_failure_or_a_move() {
-        assert_eq!(due_ms(&Backups::default(), 7, 300_000), Some(0));
+        assert_eq!(due_ms(&Backups::default(), 7, 300_000, 0), Some(0));
         assert_eq!(due_s(None, None, 7), None);
         assert_eq!(due_s(Some(1_005), None, 7), Some(1_300));
         assert_eq!(due_s(Some(1_005), Some("full"), 7), Some(1_035));
@@ -173,10 +175,10 @@ mod tests {
 
     #[test]
     fn a_cluster_that_has_never_succeeded_retries_less_and_less_often() {
-        let due = |number| {
+        let pause = |ended_ms| {
             let job = BackupJob {
-                number,
-                ended_ms: Some(0),
+                started_ms: ended_ms,
+                ended_ms: Some(ended_ms),
                 error: Some("denied".into()),
                 ..BackupJob::default()
             };
@@ -184,9 +186,12 @@ mod tests {
                 last_attempt: Some(job),
                 ..Backups::default()
             };
-            due_ms(&jobs, 0, 300_000)
+            due_ms(&jobs, 0, 300_000, 5_000_000).unwrap() - ended_ms
         };
-        assert_eq!([1, 3, 99].map(due), [30_000, 90_000, 300_000].map(Some));
+        assert_eq!(
+            [5_001_000, 5_090_000, 9_000_000].map(pause),
+            [30_000, 90_000, 300_000]
+        );
     }
 
     #[test]

@@ -63,8 +63,8 @@ impl Media {
         Ok(())
     }
 
-    /// Removes the erased users' files from the storage to which the cluster is about to move, unless it is shared.
-    pub(super) async fn remove_erased_copies(&self) -> Result<(), Refusal> {
+    /// Removes the erased users' files that a copy from another storage has brought along, unless the storage is shared.
+    pub(crate) async fn remove_erased_copies(&self) -> Result<(), Refusal> {
         let (ownership, store) = (&self.ownership, self.store()?);
         let access = ownership
             .access(ownership.media.as_ref(), &self.caller)

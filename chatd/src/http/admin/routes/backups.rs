@@ -329,6 +329,14 @@ pub(super) async fn forget_earlier_backups(
                 .into(),
         ));
     }
+    let has_earlier_media = jobs.places.is_some_and(|it| it.media_left_ms != 0);
+    if let Some(media) = admin
+        .media
+        .get()
+        .filter(|it| has_earlier_media && it.is_on())
+    {
+        media.remove_erased_copies().await.map_err(refused)?;
+    }
     let end = EndBackupJob {
         only_destination: Some(admin.backups.get().map_or(0, Destination::digest)),
         ..EndBackupJob::default()

@@ -238,6 +238,10 @@ fn receipts_wait_for_the_files_that_a_cluster_left_before_its_finalization() -> 
             .to_string()
             .contains("an earlier storage")
     });
+    copy_directory(&old.join("files"), &new.join("files"))?;
+    let copied = files_below(&new.join("files"))?.len();
+    api.chatctl(&node, &["backup", "forget-earlier"]);
+    ensure!(files_below(&new.join("files"))?.len() == copied - 1);
     Ok(())
 }
 
