@@ -29,7 +29,7 @@ pub(crate) struct Destination {
     pub(crate) keep_last: u32,
     pub(super) keep_hourly: u32,
     pub(super) keep_daily: u32,
-    pub(super) keys_file: Option<PathBuf>,
+    pub(crate) keys_file: Option<PathBuf>,
     pub(crate) max_age_s: u64,
     pub(crate) verify_interval_s: u64,
     /// The media files, unless `backup.media` is false.

@@ -119,6 +119,12 @@ async fn store(destination: &Destination, ownership: &Ownership, caller: &Caller
         repository
             .check_not_vanished(&jobs, destination.digest())
             .await?;
+        // Names and reasons wait for the key, instead of lying in clear text beside encrypted backups.
+        let lacks_key = destination.keys_file.is_none()
+            && jobs.last_success.iter().any(|it| {
+                it.destination == destination.digest()
+                    && it.options.is_some_and(|it| it.key.is_some())
+            });
         let (map, mut silent) = (caller.map(), BTreeSet::new());
         while left > 0 {
             let count = left.min(BATCH);
@@ -129,7 +135,7 @@ async fn store(destination: &Destination, ownership: &Ownership, caller: &Caller
                     continue;
                 };
                 let shard = map.shard_of(user.key());
-                let account = match silent.contains(&shard) {
+                let account = match lacks_key || silent.contains(&shard) {
                     true => None,
                     false => read_account(caller, user).await,
                 };

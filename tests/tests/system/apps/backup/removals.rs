@@ -12,7 +12,7 @@ use chat_tests::{
     node::Node,
     programs::copy_directory,
     scratch,
-    wait::until,
+    wait::{TIMEOUT, until},
 };
 use serde_json::{Value, json};
 
@@ -60,6 +60,31 @@ fn start_as_snapshot(node: &mut Node, api: &Api) -> Result<()> {
     let data = node.data().to_string_lossy().into_owned();
     api.chatctl(node, &["inspect", &data, "--restored"]);
     node.restart()
+}
+
+#[test]
+fn a_node_without_the_key_stores_a_ban_without_its_texts() -> Result<()> {
+    let folder = scratch::folder()?;
+    let [destination, keys] = ["backups", "keys"].map(|it| folder.path().join(it));
+    fs::write(&keys, KEY)?;
+    let url = format!("backup.url={}", destination.display());
+    let (mut node, api) = one_node(folder.path(), &[&url]);
+    node.kill();
+    node.launch_with(&[&format!("backup.encryption_keys_file={}", keys.display())])?;
+    node.wait_ready(TIMEOUT)?;
+    let group = create(&api, "club", &json!({}));
+    api.chatctl(&node, &["backup", "create"]);
+
+    node.kill();
+    node.launch_with(&[])?;
+    node.wait_ready(TIMEOUT)?;
+    api.put(
+        &format!("{group}/members/cat/sanctions/ban"),
+        json!({"reason": "a private reason"}),
+    );
+    until("the ban is stored", || !lists(&destination).is_empty());
+    ensure!(!is_stored(&destination, "a private reason"));
+    Ok(())
 }
 
 #[test]
