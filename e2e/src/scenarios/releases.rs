@@ -152,8 +152,6 @@ pub(super) fn moved_destination(harness: &mut Harness) -> Result<()> {
 
     let chosen = send_and_back_up(&chat, "before-the-time")?;
     let started = chat.kube.get("chatbackup/before-upgrade")?["status"]["startedAt"].take();
-    // The status has whole seconds.
-    let time = text(&started).replace('Z', ".999Z");
     send_and_back_up(&chat, "after-the-time")?;
     println!("{}", chat.kube.kubectl("get chatclusters,chatbackups")?);
     bucket.server.stop();
@@ -161,7 +159,7 @@ pub(super) fn moved_destination(harness: &mut Harness) -> Result<()> {
     bucket.server.restart()?;
     delete_namespace(&chat)?;
 
-    values["bootstrap"]["backup"] = time.into();
+    values["bootstrap"]["backup"] = started;
     let chat = create(harness, &values)?;
     chat.wait_for("Copy", true, &chosen)?;
     let history = wait_for_message(&chat, "before-the-time")?;

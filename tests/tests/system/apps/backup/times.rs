@@ -19,7 +19,10 @@ const FUTURE: &str = "2999-01-01T00:00:00Z";
 /// A time in ms since 1970, with an offset of one hour.
 fn time(unix_ms: u64) -> Result<String> {
     let time = jiff::Timestamp::from_millisecond(unix_ms.try_into()?)?;
-    Ok(time.display_with_offset(jiff::tz::offset(1)).to_string())
+    Ok(format!(
+        "{:.3}",
+        time.display_with_offset(jiff::tz::offset(1))
+    ))
 }
 
 #[tokio::test(flavor = "multi_thread")]
