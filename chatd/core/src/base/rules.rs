@@ -191,6 +191,11 @@ impl Rules {
         self >= Self::Four
     }
 
+    /// The verification of a backup does not count for the next destination.
+    pub(crate) fn verifies_each_destination(self) -> bool {
+        self >= Self::Seven
+    }
+
     /// Apps and groups have permissions, and a group's home keeps the newest edit of each message.
     pub(crate) fn has_permissions(self) -> bool {
         self >= Self::Four

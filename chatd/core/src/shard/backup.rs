@@ -167,6 +167,9 @@ pub(crate) fn begin(shard: &View<'_>, asked: &BackupJob, changes: &mut Changes) 
             0 => !jobs.ancestors.is_empty(),
             old => old != asked.destination,
         };
+        if has_moved && shard.context.rules.verifies_each_destination() {
+            changes.delete(verified_key());
+        }
         if has_moved && jobs.elsewhere_ms == 0 {
             jobs.elsewhere_ms = jobs.oldest_backup_ms;
         }

@@ -14,7 +14,7 @@ use chat_admin::{
 };
 use chat_proto::error::{Code, Refusal};
 use chatd_core::base::level::Feature;
-use chatd_core::schema::command::backup::{self, EndBackupJob, JobKind, Role};
+use chatd_core::schema::command::backup::{self, Backups, EndBackupJob, JobKind, Role, Verified};
 
 use crate::http::admin::error::ApiError;
 use crate::http::admin::left_behind;
@@ -186,7 +186,7 @@ pub(super) async fn backup_status(
         .filter(|_| standing.is_finalized)
         .map_or(0, |it| it.verify_interval_s);
     left_behind::fill(&admin, &jobs, &mut report);
-    report.verification = jobs.verified.filter(|it| it.ended_ms != 0).map(|it| {
+    report.verification = verification(&admin, &jobs).map(|it| {
         let mut shown = BackupVerification::default();
         (shown.backup, shown.ended_ms, shown.error) = (it.backup, it.ended_ms, it.error);
         shown.last_damage_ms = Some(it.damaged_ms).filter(|it| *it != 0);
@@ -287,6 +287,13 @@ pub(super) async fn delete_backup(
     begin(&admin, job(JobKind::Delete, id)).await
 }
 
+/// The last verification, unless it concerns another destination. Shard 0 learns of a new one only with the next job.
+fn verification(admin: &Admin, jobs: &Backups) -> Option<Verified> {
+    let has_moved = |it: &Destination| ![0, it.digest()].contains(&jobs.destination);
+    let verified = jobs.verified.clone().filter(|it| it.ended_ms != 0);
+    verified.filter(|_| !admin.backups.get().is_some_and(has_moved))
+}
+
 /// Records that the data in earlier destinations, in earlier media storage and on removed disks is deleted, so that erasures can become `complete`.
 #[utoipa::path(delete, path = "/v1/earlier-backups", responses(
     (status = OK, description = "The jobs.", body = BackupStatus),
@@ -322,7 +329,7 @@ pub(super) async fn forget_earlier_backups(
                 .into(),
         ));
     }
-    let is_verified = (jobs.verified).is_some_and(|it| it.ended_ms != 0 && it.error.is_none());
+    let is_verified = verification(&admin, &jobs).is_some_and(|it| it.error.is_none());
     if admin.backups.get().is_some() && !is_verified {
         return Err(conflict(
             "this cluster has no verified backup: run `chatctl backup create` and `chatctl backup verify` before you delete the earlier backups"

@@ -58,6 +58,8 @@ async fn a_backup_counts_only_while_the_nodes_url_and_key_can_read_it() -> Resul
     let state = admin(&node).backup_report().await?.destination;
     ensure!(state.context("no state")?.newest == Some(backup));
 
+    fs::write(manual.keys_file(), KEY)?;
+    manual.run(&node, "chatctl backup verify")?;
     restart_with(&mut node, &[&url])?;
     manual.fails(
         &node,
@@ -70,7 +72,19 @@ async fn a_backup_counts_only_while_the_nodes_url_and_key_can_read_it() -> Resul
     let moved = format!("{url}-moved");
     restart_with(&mut node, &[&moved, "backup.interval_s=0"])?;
     is_reported(&manual, &node, "holds no backup of this cluster")?;
+    manual.fails(
+        &node,
+        "chatctl backup forget-earlier",
+        1,
+        "no verified backup",
+    )?;
     manual.run(&node, "chatctl backup create")?;
+    manual.fails(
+        &node,
+        "chatctl backup forget-earlier",
+        1,
+        "no verified backup",
+    )?;
     ensure_contains!(
         manual.run(&node, "chatctl backup status")?,
         "the last good backup"
