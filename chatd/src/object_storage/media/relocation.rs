@@ -40,7 +40,7 @@ const SETTLING: Duration = Duration::from_secs(5);
 const FINALIZATION_POLL: Duration = Duration::from_millis(200);
 /// The most users whose files are looked up at once. Each has a page of requests in flight.
 const USERS_AT_ONCE: usize = 4;
-/// An operator creates this object in a storage to go on without the files that it lacks.
+/// An operator creates this object in a storage to go on without the files that it lacks. It holds for one move.
 const ACCEPT_LOSS: &str = "accept-missing-files";
 
 /// How a node's storage has related to the record since the node started.
@@ -235,6 +235,10 @@ impl Media {
             return Ok(lacking_from(&previous.url));
         }
         self.end_search(location.place.digest, lacks_files).await?;
+        // A mirror would copy the object, and it would then accept the losses of the next move too.
+        if let Some(Ok(objects)) = location.shared.as_ref().map(|it| it.open()) {
+            drop(objects.store().delete(&ACCEPT_LOSS.into()).await);
+        }
         Ok(Verdict::Right)
     }
 

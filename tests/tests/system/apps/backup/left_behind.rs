@@ -268,6 +268,9 @@ fn the_deletion_of_the_only_file_does_not_make_an_empty_prefix_its_storage() -> 
     let accepted = "media/accept-missing-files".to_owned();
     bucket.state().objects.insert(accepted, Vec::new());
     ensure_contains!(until_stage(&api, "purged"), "an earlier storage");
+    until("the acceptance is used up", || {
+        bucket.keys("accept-missing").is_empty()
+    });
     Ok(())
 }
 
