@@ -252,6 +252,7 @@ impl Run<'_> {
     /// The claims of the removed pods are retained, and the next pods must not start on them.
     fn scale_in_and_out(&self) -> Result<()> {
         let before = self.node_ids()?;
+        (self.chat).patch(&json!({"storage": {"reclaim": {"onScaleIn": "Retain"}}}))?;
         self.scale(3)?;
         ensure!(self.chat.claims()?.len() == 5, "a claim was not retained");
         // An autoscaler enforces its minimum without any metrics.
