@@ -198,7 +198,7 @@ impl Media {
     }
 
     /// Refuses to change a storage that is not known to hold the cluster's files.
-    async fn check_location(&self) -> Result<(), Refusal> {
+    pub(crate) async fn check_location(&self) -> Result<(), Refusal> {
         if self.has_places() && self.is_on() {
             self.location.check().await?;
         }

@@ -65,6 +65,7 @@ struct Progress {
     search_seen: Option<Instant>,
     /// A file that the storage lacks. The search is not repeated while that lasts.
     lacking: Option<MediaFile>,
+    is_acceptance_gone: bool,
 }
 
 /// The users who have the row of a file.
@@ -218,6 +219,8 @@ impl Media {
             .store(places.has_moved, Ordering::Relaxed);
         if !places.needs_search {
             progress.search_seen = None;
+            progress.is_acceptance_gone =
+                progress.is_acceptance_gone || !places.has_moved || self.remove_acceptance().await;
             return Ok(Verdict::Right);
         }
         let previous = places.earlier_media.last();
@@ -235,11 +238,19 @@ impl Media {
             return Ok(lacking_from(&previous.url));
         }
         self.end_search(location.place.digest, lacks_files).await?;
-        // A mirror would copy the object, and it would then accept the losses of the next move too.
-        if let Some(Ok(objects)) = location.shared.as_ref().map(|it| it.open()) {
-            drop(objects.store().delete(&ACCEPT_LOSS.into()).await);
-        }
         Ok(Verdict::Right)
+    }
+
+    /// Deletes [`ACCEPT_LOSS`] after a move, and returns whether it is gone. A mirror would copy it, and it would then
+    /// accept the losses of the next move too.
+    async fn remove_acceptance(&self) -> bool {
+        let Some(Ok(objects)) = self.location.shared.as_ref().map(|it| it.open()) else {
+            return true;
+        };
+        match self.object_bytes(ACCEPT_LOSS.into()).await {
+            Ok(Some(_)) => objects.store().delete(&ACCEPT_LOSS.into()).await.is_ok(),
+            found => found.is_ok(),
+        }
     }
 
     async fn end_search(&self, digest: u64, lacks_files: bool) -> Result<(), Refusal> {

@@ -14,7 +14,7 @@ use chat_admin::{
 };
 use chat_proto::error::{Code, Refusal};
 use chatd_core::base::level::Feature;
-use chatd_core::schema::command::backup::{self, Backups, EndBackupJob, JobKind, Role, Verified};
+use chatd_core::schema::command::backup::{self, EndBackupJob, JobKind, Role, Verified};
 
 use crate::http::admin::error::ApiError;
 use crate::http::admin::left_behind;
@@ -288,7 +288,7 @@ pub(super) async fn delete_backup(
 }
 
 /// The last verification, unless it concerns another destination. Shard 0 learns of a new one only with the next job.
-fn verification(admin: &Admin, jobs: &Backups) -> Option<Verified> {
+fn verification(admin: &Admin, jobs: &backup::Backups) -> Option<Verified> {
     let has_moved = |it: &Destination| ![0, it.digest()].contains(&jobs.destination);
     let verified = jobs.verified.clone().filter(|it| it.ended_ms != 0);
     verified.filter(|_| !admin.backups.get().is_some_and(has_moved))
@@ -337,18 +337,25 @@ pub(super) async fn forget_earlier_backups(
         ));
     }
     let has_earlier_media = jobs.places.is_some_and(|it| it.media_left_ms != 0);
-    if let Some(media) = admin
+    let media = admin
         .media
         .get()
         .filter(|it| has_earlier_media && it.is_on())
-    {
-        media.remove_erased_copies().await.map_err(refused)?;
-    }
+        .cloned();
     let end = EndBackupJob {
         only_destination: Some(admin.backups.get().map_or(0, Destination::digest)),
         ..EndBackupJob::default()
     };
-    backup_jobs::end(&caller, end).await.map_err(refused)?;
+    // With many erased users this outlasts the request, which would cancel it.
+    let task = tokio::spawn(async move {
+        if let Some(media) = media {
+            media.check_location().await?;
+            media.remove_erased_copies().await?;
+        }
+        backup_jobs::end(&caller, end).await
+    });
+    let stopping = |_| conflict("the node is stopping: try again".into());
+    task.await.map_err(stopping)?.map_err(refused)?;
     Ok(Json(backup_status(State(admin)).await?.0.status))
 }
 
