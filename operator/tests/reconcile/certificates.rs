@@ -11,10 +11,11 @@ const DAY: SignedDuration = SignedDuration::from_hours(24);
 
 /// A TLS Secret.
 pub(crate) fn secret(expiry: Timestamp, has_its_key: bool) -> Value {
-    let [key, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+    let [key, other] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
-    params.not_after = time::OffsetDateTime::from_unix_timestamp(expiry.as_second()).unwrap();
-    let certificate = params.self_signed(&key).unwrap().pem();
+    params.not_after =
+        time::OffsetDateTime::from_unix_timestamp(expiry.as_second()).expect("a time");
+    let certificate = params.self_signed(&key).expect("a certificate").pem();
     let key = if has_its_key { key } else { other }.serialize_pem();
     json!({"data": {"tls.crt": BASE64_STANDARD.encode(certificate), "tls.key": BASE64_STANDARD.encode(key)}})
 }

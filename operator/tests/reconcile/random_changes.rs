@@ -101,13 +101,19 @@ impl Run {
         let what = match self.random.random_range(0..20) {
             0..=2 => {
                 let mut resource = rig.get("chatclusters", "chat");
-                resource["spec"] = self.revisions.choose(&mut self.random).unwrap().clone();
+                resource["spec"] = self
+                    .revisions
+                    .choose(&mut self.random)
+                    .expect("a revision")
+                    .clone();
                 rig.put("chatclusters", "chat", resource.clone());
                 format!("rollback to {}", resource["spec"])
             }
             3 | 4 => {
                 let expiry = rig.now
-                    + SignedDuration::from_hours(*[1, 1_000].choose(&mut self.random).unwrap());
+                    + SignedDuration::from_hours(
+                        *[1, 1_000].choose(&mut self.random).expect("a duration"),
+                    );
                 self.has_wrong_key = self.random.random_ratio(1, 4);
                 rig.put(
                     "secrets",
@@ -145,7 +151,10 @@ impl Run {
                 "70 minutes pass".into()
             }
             _ => {
-                let change = changes().choose(&mut self.random).unwrap().clone();
+                let change = changes()
+                    .choose(&mut self.random)
+                    .expect("a change")
+                    .clone();
                 rig.set(&change);
                 self.revisions.push(self.spec());
                 change.to_string()
@@ -186,7 +195,7 @@ impl Run {
                     .map(|(_, mut it)| it["spec"].take()),
             )
         };
-        let template = specs("statefulsets").pop().unwrap()["template"].take();
+        let template = specs("statefulsets").pop().expect("a StatefulSet")["template"].take();
         let claims = specs("persistentvolumeclaims");
         let grown = claims
             .iter()
