@@ -82,7 +82,7 @@ fn a_node_without_the_key_stores_a_ban_without_its_texts() -> Result<()> {
         &format!("{group}/members/cat/sanctions/ban"),
         json!({"reason": "a private reason"}),
     );
-    until("the ban is stored", || !lists(&destination).is_empty());
+    until("the ban is stored", || is_stored(&destination, "sanction"));
     ensure!(!is_stored(&destination, "a private reason"));
     Ok(())
 }
