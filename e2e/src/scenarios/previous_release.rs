@@ -66,6 +66,8 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     })?;
     values["backup"] = example(BACKUP_PAGE, "backup", &bucket)?;
     chat.release(&values, "--wait")?;
+    // The next backup is due five minutes after the one before the finalization, which one wait does not cover.
+    consistently(Duration::from_secs(60), || chat.healthy().map(drop))?;
     eventually("an automatic backup", || {
         let backups = chat.chatctl("backup list")?;
         ensure!(backups.contains("automatic"), "{backups}");
