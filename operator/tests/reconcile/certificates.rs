@@ -94,3 +94,14 @@ async fn a_damaged_secret_does_not_stop_the_repair_of_an_accepted_spec() {
     rig.settle().await;
     assert!(rig.get("services", "chat").is_object());
 }
+
+#[tokio::test]
+async fn a_pod_that_is_down_does_not_hide_the_expired_certificates_of_the_others() {
+    let mut rig = Rig::new(World::new());
+    rig.put("secrets", "own", secret(rig.now + DAY, true));
+    rig.change(json!({"tls": {"mode": "Secret", "secretName": "own"}}))
+        .await;
+    rig.kill_node_of("chat-1");
+    rig.after_minutes(25 * 60).await;
+    assert_eq!(rig.condition("Ready"), "False CertificateExpired");
+}

@@ -115,3 +115,11 @@ async fn a_copy_answers_a_request_for_a_backup() {
     assert_eq!(rig.status()["backup"]["requestedAt"], "now");
     assert_eq!(rig.condition("BackupHealthy"), "False DestinationReadOnly");
 }
+
+#[tokio::test]
+async fn a_source_with_an_untried_ca_is_not_known_to_be_readable() {
+    let mut rig = encrypted(false).await;
+    let ca = json!({"caSecretRef": {"name": "keys", "key": "keys"}});
+    rig.change(json!({"bootstrap": {"source": ca}})).await;
+    assert_eq!(rig.condition("RestoreReady"), "Unknown NotChecked");
+}

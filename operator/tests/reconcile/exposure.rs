@@ -278,3 +278,16 @@ async fn a_copy_gets_no_public_address_until_it_has_replaced_its_source() {
     rig.settle().await;
     assert_eq!(is_public(&rig), [true; 4]);
 }
+
+#[tokio::test]
+async fn the_port_stays_internal_if_the_first_pod_gets_tls_before_the_others() {
+    let mut rig = Rig::with(json!({"listeners": {"ingress": {"host": "chat.example.com"}}})).await;
+    rig.set(&json!({"listeners": {"ingress": null, "service": {"type": "LoadBalancer"}}}));
+    rig.until_a_drain_begins().await;
+    rig.remove("pods", "chat-0");
+    let is_public = |rig: &Rig| rig.get("services", "chat")["spec"]["type"] == "LoadBalancer";
+    rig.settle_unless(is_public).await;
+    let config = |pod| rig.get("pods", pod)["metadata"]["annotations"]["chat.dev/config"].take();
+    assert!(is_public(&rig));
+    assert_eq!(["chat-1", "chat-2"].map(config), ["chat-0"; 2].map(config));
+}
