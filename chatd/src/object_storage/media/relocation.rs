@@ -238,6 +238,7 @@ impl Media {
             return Ok(lacking_from(&previous.url));
         }
         self.end_search(location.place.digest, lacks_files).await?;
+        progress.is_acceptance_gone = self.remove_acceptance().await;
         Ok(Verdict::Right)
     }
 
@@ -247,6 +248,11 @@ impl Media {
         let Some(Ok(objects)) = self.location.shared.as_ref().map(|it| it.open()) else {
             return true;
         };
+        let ownership = &self.ownership;
+        let is_read_only = ownership.is_read_only(ownership.media.as_ref(), &self.caller);
+        if !matches!(is_read_only.await, Ok(false)) {
+            return false;
+        }
         match self.object_bytes(ACCEPT_LOSS.into()).await {
             Ok(Some(_)) => objects.store().delete(&ACCEPT_LOSS.into()).await.is_ok(),
             found => found.is_ok(),

@@ -336,7 +336,7 @@ pub(super) async fn forget_earlier_backups(
                 .into(),
         ));
     }
-    let has_earlier_media = jobs.places.is_some_and(|it| it.media_left_ms != 0);
+    let has_earlier_media = jobs.places.iter().any(|it| it.media_left_ms != 0);
     let media = admin
         .media
         .get()
@@ -351,6 +351,14 @@ pub(super) async fn forget_earlier_backups(
         if let Some(media) = media {
             media.check_location().await?;
             media.remove_erased_copies().await?;
+            let now = backup_jobs::read(&caller).await?;
+            if (now.places, now.removed_disks, now.destination)
+                != (jobs.places, jobs.removed_disks, jobs.destination)
+            {
+                let changed =
+                    "the places that hold data have changed meanwhile: see `chatctl backup status`";
+                return Err(Refusal::new(Code::Conflict, changed));
+            }
         }
         backup_jobs::end(&caller, end).await
     });
