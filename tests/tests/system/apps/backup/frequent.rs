@@ -45,6 +45,8 @@ async fn the_requests_of_a_backup_follow_what_changed_until_damage_is_found() ->
     manual.run(&node, CREATE)?;
     let first_check = checked_ms()?;
     upload(&manual, &node, "bob", "new.txt", b"new")?;
+    // Two backups of one second take two more reads to order.
+    manual.run(&node, "sleep 1")?;
     let before = bucket.keys("/segments/").len();
     bucket.state().requests.clear();
     manual.run(&node, CREATE)?;
@@ -61,7 +63,7 @@ async fn the_requests_of_a_backup_follow_what_changed_until_damage_is_found() ->
         ["/segments/", "/media/", "/lists/"].map(count) == [new, 1, 8],
         "{requests:#?}"
     );
-    ensure!(requests.len() - new <= 22, "{requests:#?}");
+    ensure!(requests.len() - new <= 21, "{requests:#?}");
     ensure!(
         first_check.is_u64() && checked_ms()? == first_check,
         "the next full check is put off"
