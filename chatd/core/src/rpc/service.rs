@@ -162,6 +162,7 @@ impl Call {
             {
                 Feature::Backend
             }
+            Self::EndBackupJob(EndBackupJob { seen: Some(_), .. }) => Feature::Places,
             Self::ClaimTokens(_)
             | Self::Read(Query::UnclaimedTokens)
             | Self::Peek(Query::UnclaimedTokens)

@@ -225,9 +225,20 @@ pub(crate) fn end(shard: &View<'_>, end: &EndBackupJob, changes: &mut Changes) -
         .only_destination
         .filter(|_| shard.context.rules.has_privacy())
     {
+        if let Some(seen) = &end.seen
+            && !([seen.destination, only].contains(&jobs.destination)
+                && places::are_seen(shard, seen)?)
+        {
+            let changed =
+                "another place with data has been recorded meanwhile: see `chatctl backup status`";
+            return refuse(Code::Conflict, changed);
+        }
         // No job may have run since the destination changed.
         if only == 0 || ![0, only].contains(&jobs.destination) {
             jobs.oldest_backup_ms = 0;
+            if shard.context.rules.verifies_each_destination() {
+                changes.delete(verified_key());
+            }
         }
         (jobs.destination, jobs.elsewhere_ms) = (only, 0);
         changes.put(jobs_key(), &jobs);

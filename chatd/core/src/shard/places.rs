@@ -4,7 +4,9 @@ use chat_proto::error::Code;
 
 use super::changes::Changes;
 use crate::replication::store::{Key, ReadRows, Unreadable};
-use crate::schema::command::places::{MediaFound, MediaPlace, MediaSearched, Places, SameMedia};
+use crate::schema::command::places::{
+    MediaFound, MediaPlace, MediaSearched, Places, SameMedia, SeenPlaces,
+};
 use crate::schema::rows::family;
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::view::{Stepped, View, refuse};
@@ -161,6 +163,20 @@ pub(super) fn note_upload(shard: &View<'_>, changes: &mut Changes) -> Stepped<()
     places.has_files = true;
     changes.put(key(), &places);
     Ok(())
+}
+
+/// Whether every earlier storage and removed disk is among these.
+pub(super) fn are_seen(shard: &View<'_>, seen: &SeenPlaces) -> Result<bool, Unreadable> {
+    let places: Places = shard.load(&key())?.unwrap_or_default();
+    for index in 0..places.disk_count {
+        if shard
+            .load(&disk_key(index))?
+            .is_some_and(|it| !seen.disks.contains(&it))
+        {
+            return Ok(false);
+        }
+    }
+    Ok((places.earlier_media.iter()).all(|it| seen.earlier_media.contains(&it.digest)))
 }
 
 /// Forgets the earlier storage and the removed disks. Before feature level 7 there is no row, and it writes nothing.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::places::{DiskNames, MediaFound, MediaSearched, Places, SameMedia};
+use super::places::{DiskNames, MediaFound, MediaSearched, Places, SameMedia, SeenPlaces};
 
 /// A flush that marks the shard's state for a backup. It stands alone in its entry.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -142,6 +142,9 @@ pub struct EndBackupJob {
     /// has none, and no data in earlier media storage or on removed disks. Such a command names no job.
     #[prost(fixed64, optional, tag = "4")]
     pub only_destination: Option<u64>,
+    /// What that statement covers, from feature level 7 on. It is refused if shard 0 knows of another place.
+    #[prost(message, optional, tag = "5")]
+    pub seen: Option<SeenPlaces>,
 }
 
 /// What a restored cluster may do to its source's locations and receivers. See `chat_admin::ClusterRole`.

@@ -67,6 +67,20 @@ pub struct DiskNames {
     pub names: Vec<String>,
 }
 
+/// The places that a node has checked before it asks shard 0 to forget them.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SeenPlaces {
+    /// The digest of the last backup job's destination, or 0.
+    #[prost(fixed64, tag = "1")]
+    pub destination: u64,
+    /// The digests of [`Places::earlier_media`].
+    #[prost(fixed64, repeated, tag = "2")]
+    pub earlier_media: Vec<u64>,
+    /// The names of the removed disks.
+    #[prost(string, repeated, tag = "3")]
+    pub disks: Vec<String>,
+}
+
 /// The row of the places.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Places {

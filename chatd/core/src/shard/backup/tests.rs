@@ -7,7 +7,9 @@ use super::*;
 use crate::runtime::fixtures::world::World;
 use crate::schema::command::Command;
 use crate::schema::command::compaction::RunName;
-use crate::schema::command::places::{DiskNames, MediaFound, MediaPlace, MediaSearched, Places};
+use crate::schema::command::places::{
+    DiskNames, MediaFound, MediaPlace, MediaSearched, Places, SeenPlaces,
+};
 use crate::schema::settings::Bootstrap;
 use crate::shard::restore;
 
@@ -261,4 +263,47 @@ fn an_earlier_media_storage_counts_until_an_operator_forgets_it() {
     let (places, names) = step(&mut world, BackupStep::FirstUpload(()));
     assert!(!places.earlier_media_may_hold(u64::MAX) && places.disk_count == 0);
     assert!(places.has_files && names.is_empty() && places.media.unwrap().digest == 9);
+}
+
+#[test]
+fn a_place_that_the_operator_has_not_seen_is_not_forgotten() {
+    let mut world = World::new(1);
+    apply(
+        &mut world,
+        BackupJob {
+            destination: 7,
+            ..BackupJob::default()
+        },
+    );
+    step(&mut world, BackupStep::Verified(Verified::default()));
+    for digest in [1, 2] {
+        step(&mut world, moved(digest, true));
+    }
+    step(&mut world, disks(&["a".to_owned(), "b".to_owned()]));
+    let mut is_forgotten = |destination, earlier_media: &[u64], disks: &str| {
+        let seen = SeenPlaces {
+            destination,
+            earlier_media: earlier_media.into(),
+            disks: disks.chars().map(String::from).collect(),
+        };
+        let (only_destination, seen) = (Some(0), Some(seen));
+        apply(
+            &mut world,
+            EndBackupJob {
+                only_destination,
+                seen,
+                ..EndBackupJob::default()
+            },
+        );
+        let jobs = state(&world.stores[&SHARD]).unwrap();
+        [
+            jobs.removed_disks.is_empty(),
+            jobs.places.unwrap().earlier_media.is_empty(),
+            jobs.verified.is_none(),
+        ]
+    };
+    assert_eq!(is_forgotten(7, &[1], "a"), [false; 3]);
+    assert_eq!(is_forgotten(7, &[], "ab"), [false; 3]);
+    assert_eq!(is_forgotten(8, &[1], "ab"), [false; 3]);
+    assert_eq!(is_forgotten(7, &[1], "abc"), [true; 3]);
 }

@@ -15,6 +15,7 @@ use chat_admin::{
 use chat_proto::error::{Code, Refusal};
 use chatd_core::base::level::Feature;
 use chatd_core::schema::command::backup::{self, EndBackupJob, JobKind, Role, Verified};
+use chatd_core::schema::command::places::SeenPlaces;
 
 use crate::http::admin::error::ApiError;
 use crate::http::admin::left_behind;
@@ -336,14 +337,23 @@ pub(super) async fn forget_earlier_backups(
                 .into(),
         ));
     }
-    let has_earlier_media = jobs.places.iter().any(|it| it.media_left_ms != 0);
+    let earlier_media = jobs.places.iter().flat_map(|it| &it.earlier_media);
+    let seen = SeenPlaces {
+        destination: jobs.destination,
+        earlier_media: earlier_media.map(|it| it.digest).collect(),
+        disks: jobs.removed_disks,
+    };
     let media = admin
         .media
         .get()
-        .filter(|it| has_earlier_media && it.is_on())
+        .filter(|it| !seen.earlier_media.is_empty() && it.is_on())
         .cloned();
     let end = EndBackupJob {
         only_destination: Some(admin.backups.get().map_or(0, Destination::digest)),
+        seen: caller
+            .check_feature(Feature::Places)
+            .is_ok()
+            .then_some(seen),
         ..EndBackupJob::default()
     };
     // With many erased users this outlasts the request, which would cancel it.
@@ -351,14 +361,6 @@ pub(super) async fn forget_earlier_backups(
         if let Some(media) = media {
             media.check_location().await?;
             media.remove_erased_copies().await?;
-            let now = backup_jobs::read(&caller).await?;
-            if (now.places, now.removed_disks, now.destination)
-                != (jobs.places, jobs.removed_disks, jobs.destination)
-            {
-                let changed =
-                    "the places that hold data have changed meanwhile: see `chatctl backup status`";
-                return Err(Refusal::new(Code::Conflict, changed));
-            }
         }
         backup_jobs::end(&caller, end).await
     });
