@@ -19,6 +19,10 @@ use crate::object_storage::ownership::Ownership;
 use crate::shards::caller::Caller;
 
 const POLL: Duration = Duration::from_millis(500);
+/// The longest wait for a planned start. It is below [`RETRY_MS`], because a failed request brings the start forward.
+const PLANNED_POLL: Duration = Duration::from_secs(15);
+/// How often another node looks whether it has become the leader.
+const FOLLOWER_POLL: Duration = Duration::from_secs(2);
 /// The shortest pause after a job. Its requester reads the result meanwhile, and a waiting request goes first.
 const MIN_PAUSE_MS: u64 = 2_000;
 /// The pause after a failure. It grows to the interval while the backups keep failing.
@@ -82,9 +86,13 @@ impl Automatic<'_> {
         let (caller, ownership) = (self.caller, self.ownership);
         let mut planned: Option<(u64, Instant)> = None;
         loop {
-            sleep(POLL).await;
-            if self.destination.active_interval_s(caller) == 0 || !caller.shards.leads(SYSTEM).await
-            {
+            let left = planned.map_or_default(|it| it.1.saturating_duration_since(Instant::now()));
+            sleep(left.clamp(POLL, PLANNED_POLL)).await;
+            if self.destination.active_interval_s(caller) == 0 {
+                continue;
+            }
+            if !caller.shards.leads(SYSTEM).await {
+                sleep(FOLLOWER_POLL).await;
                 continue;
             }
             let jobs = backup_jobs::peek(caller).await.ok();
