@@ -11,10 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::restore::Restore;
 use chat_proto::event::Header;
+use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::replication::store::{Key, Row};
 use chatd_core::schema::command::Command;
-use chatd_core::schema::command::backup::{BackupJob, EndBackupJob};
+use chatd_core::schema::command::backup::{BackupJob, BackupStep, BackupUpdate, EndBackupJob};
+use chatd_core::schema::command::places::{DiskNames, MediaFound};
 use chatd_core::schema::rows::settings::current;
 use chatd_core::schema::rows::{family, keys};
 use chatd_core::schema::settings::Bootstrap;
@@ -202,13 +204,30 @@ impl World {
             *stalled = (now_ms + STALL_MS).max(*stalled);
         }
         backups.attempts += 1;
-        Some(Attempt {
+        let attempt = Attempt {
             token: backups.attempts,
             owed: backups.acknowledged.len(),
             ends_ms: (!backups.attempts.is_multiple_of(3)).then_some(now_ms + CANCELLED_AFTER_MS),
             is_ending: false,
             shards: BTreeMap::new(),
-        })
+        };
+        if self.scenario.first_level.has(Feature::Places) {
+            self.record_places(attempt.token);
+        }
+        Some(attempt)
+    }
+
+    /// Lists removed disks and moves the media files, so that the replicas and the restores must agree on those rows.
+    fn record_places(&mut self, round: u64) {
+        let names = Vec::from_iter((0..=round % 3).map(|it| format!("disk-{it}")));
+        let mut found = MediaFound::default();
+        (found.place.digest, found.leaves_files) = (round, true);
+        for step in [
+            BackupStep::RemovedDisks(DiskNames { names }),
+            BackupStep::MediaFound(found),
+        ] {
+            self.propose_backup(BackupUpdate { step: Some(step) });
+        }
     }
 
     fn propose_backup(&mut self, command: impl Into<Command>) {
@@ -427,21 +446,10 @@ fn a_backup_restores_every_message_and_a_confirmation_that_crosses_its_cut_is_fo
 
 #[test]
 fn replicas_agree_on_the_removed_disks_and_the_moves_of_media() {
-    use chatd_core::schema::command::backup::{BackupStep, BackupUpdate};
-    use chatd_core::schema::command::places::{DiskNames, MediaFound};
-
     let mut world = World::new(Scenario::by_hand(1, 3, &[]), None);
-    for round in 1..=20_u8 {
+    for round in 1..=20 {
         (0..300).for_each(|_| world.turn(true, true));
-        let names = Vec::from_iter((0..=round % 3).map(|it| format!("disk-{it}")));
-        let mut found = MediaFound::default();
-        (found.place.digest, found.leaves_files) = (round.into(), true);
-        for step in [
-            BackupStep::RemovedDisks(DiskNames { names }),
-            BackupStep::MediaFound(found),
-        ] {
-            world.propose_backup(BackupUpdate { step: Some(step) });
-        }
+        world.record_places(round);
     }
     world.come_to_rest();
     world.agree_on_every_row();
