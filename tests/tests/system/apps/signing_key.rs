@@ -1,6 +1,6 @@
 //! Tests that a replaced key stops working while the node runs.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_tests::{frames::hello, http, node::Node, scratch, wait::until, websocket::Client};
@@ -30,7 +30,7 @@ async fn is_accepted(node: &Node, token: &str) -> bool {
 async fn a_replaced_signing_key_verifies_tokens_only_while_the_key_set_lists_it() {
     let folder = scratch::folder().unwrap();
     let [key_file, set_file] = ["signing.pem", "keys.json"].map(|it| folder.path().join(it));
-    let [old, new] = [(); 2].map(|()| KeyPair::generate_for(&PKCS_ED25519).unwrap());
+    let [old, unlisted, new] = [(); 3].map(|()| KeyPair::generate_for(&PKCS_ED25519).unwrap());
     fs::write(&key_file, old.serialize_pem()).unwrap();
     fs::write(&set_file, key_set(&[&new, &old])).unwrap();
     let settings = [
@@ -43,10 +43,16 @@ async fn a_replaced_signing_key_verifies_tokens_only_while_the_key_set_lists_it(
     let of_old = issue();
     let mut open = Client::attach(&node, Encoding::Json, &hello(&of_old)).await;
 
-    fs::write(&key_file, new.serialize_pem()).unwrap();
-    until("the new key signs", || header(&issue()) != header(&of_old));
-    // The node looks for withdrawn keys once a second.
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    let sign_with = |key: &KeyPair| {
+        let before = issue();
+        fs::write(&key_file, key.serialize_pem()).unwrap();
+        until("the next key signs", || header(&issue()) != header(&before));
+    };
+    sign_with(&unlisted);
+    let token = api.post("/users/bob/tokens", json!({}));
+    let mut other = Client::attach(&node, Encoding::Json, &hello(text(&token["token"]))).await;
+    sign_with(&new);
+    assert_eq!(other.closed().await.code, 4201);
     open.send_text(2, "ann", "still open").await;
     let mut open = Client::attach(&node, Encoding::Json, &hello(&of_old)).await;
 

@@ -63,6 +63,7 @@ async fn the_requests_of_a_backup_follow_what_changed_until_damage_is_found() ->
         ["/segments/", "/media/", "/lists/"].map(count) == [new, 1, 8],
         "{requests:#?}"
     );
+    // Two of these are the status report's look at the new backup.
     ensure!(requests.len() - new <= 21, "{requests:#?}");
     ensure!(
         first_check.is_u64() && checked_ms()? == first_check,
