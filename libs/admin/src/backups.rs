@@ -163,6 +163,9 @@ pub struct BackupReport {
     pub destination: Option<DestinationState>,
     /// One sentence for each place outside the nodes that keeps erasures from `complete` until a person acts, with the remedy.
     pub data_left_behind: Vec<String>,
+    /// The one of those sentences that says why the node can neither store nor erase media files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub media_problem: Option<String>,
     /// The value of the last `PUT /v1/removed-disks`. It is absent before feature level 7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed_disks: Option<Vec<String>>,

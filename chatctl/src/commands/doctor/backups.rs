@@ -43,7 +43,11 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
         report.add(CHECK, verdict, &problem.text, problem.remedy);
     }
     for text in &backups.data_left_behind {
-        report.add("erasures", Verdict::Odd, text, "");
+        if backups.media_problem.as_ref() == Some(text) {
+            report.bad("media", text, "");
+        } else {
+            report.add("erasures", Verdict::Odd, text, "");
+        }
     }
     jobs(backups, problem.is_none(), report);
 }

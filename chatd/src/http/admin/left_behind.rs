@@ -10,10 +10,11 @@ use crate::object_storage::destination::Destination;
 
 const FORGET: &str = "and then run `chatctl backup forget-earlier`.";
 
-/// Sets `data_left_behind`, `removed_disks` and `has_media_files`.
+/// Sets `data_left_behind`, `media_problem`, `removed_disks` and `has_media_files`.
 pub(super) fn fill(admin: &Admin, jobs: &Backups, report: &mut BackupReport) {
+    report.media_problem = admin.media.get().and_then(|it| it.misplacement());
     let sentences = &mut report.data_left_behind;
-    sentences.extend(admin.media.get().and_then(|it| it.misplacement()));
+    sentences.extend(report.media_problem.clone());
     // The earlier locations of a copy are those of its source.
     if !(jobs.provenance.as_ref()).is_some_and(|it| it.role().acts_as_copy()) {
         sentences.extend(backups(jobs, admin.backups.get().map(Destination::digest)));

@@ -200,7 +200,7 @@ impl Runner {
             number: job.number,
             error,
             oldest_backup_ms: result.ok().flatten(),
-            only_destination: None,
+            ..EndBackupJob::default()
         };
         if let Ok(jobs) = backup_jobs::end(&self.caller, end).await {
             self.metrics.backups.show(&jobs);
@@ -238,7 +238,7 @@ impl Runner {
         job: &BackupJob,
     ) -> Result<Option<u64>> {
         repository.check().await?;
-        repository.check_not_vanished(jobs, job.destination).await?;
+        self.check_not_vanished(repository, jobs, job).await?;
         // A cluster without a backup of its own has none that could have vanished.
         if let (None, Location::Folder(folder)) = (&jobs.last_success, repository.location()) {
             folder_marker::check(folder)?;
@@ -266,6 +266,23 @@ impl Runner {
             error = self.upload(upload) => Err(error),
             result = self.coordinate(|| self.complete(upload, job)) => result,
         }
+    }
+
+    /// Fails if the backups have vanished. Nodes may name one destination differently, so only their absence shows that
+    /// this node has another one than the node that has begun the job.
+    async fn check_not_vanished(
+        &self,
+        repository: &Repository,
+        jobs: &Backups,
+        job: &BackupJob,
+    ) -> Result<()> {
+        ensure!(
+            [0, self.destination.digest()].contains(&job.destination)
+                || repository.vanished(jobs, job.destination).await?.is_none(),
+            "the nodes differ in `backup.url`, and {} holds none of the backups: give all of them the same settings",
+            repository.location()
+        );
+        repository.check_not_vanished(jobs, job.destination).await
     }
 
     /// Returns only if an upload fails.
@@ -313,7 +330,7 @@ impl Runner {
     async fn verify(&self, repository: &Repository, job: &BackupJob) -> Result<Option<u64>> {
         let jobs = &backup_jobs::read(&self.caller).await?;
         if (jobs.last_success.as_ref()).is_some_and(|it| it.backup == job.backup) {
-            repository.check_not_vanished(jobs, job.destination).await?;
+            self.check_not_vanished(repository, jobs, job).await?;
         }
         self.complete_erasures(repository, jobs).await?;
         let pace = Pace::new(self.destination.bytes_per_second);

@@ -105,6 +105,11 @@ fn files_move_only_with_a_whole_copy_and_the_earlier_folder_delays_receipts() ->
     restart_with(&mut node, &[&url("media", &new)])?;
     until_left_behind(&node, "lacks files of this cluster");
     ensure!(download_status(&node, &path)? == 503);
+    let doctor = node.chatctl()?.arg("doctor").output()?;
+    let is_bad = |line: &str| line.starts_with("BAD") && line.contains("lacks files");
+    ensure!(
+        String::from_utf8(doctor.stdout)?.lines().any(is_bad) && doctor.status.code() == Some(5)
+    );
     let refusals = admin(&node, "GET", "/v1/refusals", &Value::Null).1;
     ensure_contains!(refusals.to_string(), "media_store");
     let create = json!({"id": "2", "sizeBytes": "4", "mimeType": "text/plain"});
@@ -287,6 +292,12 @@ fn a_cluster_names_the_files_and_backups_whose_settings_were_removed() -> Result
     let moved = url("backup", &folder.path().join("moved"));
     restart_with(&mut nodes[1], &[&moved])?;
     until_left_behind(&nodes[1], "An earlier backup destination");
+    until("a backup fails at the node with the other URL", || {
+        admin(&nodes[0], "POST", "/v1/backups", &json!({}));
+        report(&nodes[0])["last_attempt"]["error"]
+            .to_string()
+            .contains("the nodes differ in `backup.url`")
+    });
     for node in &mut nodes {
         let arguments = &mut node.options_mut().arguments;
         arguments.retain(|it| !it.to_string_lossy().contains(".url="));
