@@ -315,3 +315,37 @@ fn soft_delete_wait(receipt: &Receipt, restorable: Option<&Restorable>) -> Optio
         None
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_waits_for_the_first_search_of_the_media_storage() {
+        let is_complete = |needs_search| {
+            let mut receipt = Receipt {
+                id: Id(1),
+                user: Id(2),
+                messages: true,
+                no_account_found: false,
+                stage: Stage::Complete,
+                requested_ms: 1,
+                deadline_ms: 9,
+                hidden_ms: Some(2),
+                removed_ms: Some(3),
+                purged_ms: Some(4),
+                overdue: false,
+                waiting_for: Vec::new(),
+            };
+            check_places(
+                &Places {
+                    needs_search,
+                    ..Places::default()
+                },
+                &mut receipt,
+            );
+            receipt.stage == Stage::Complete
+        };
+        assert_eq!([false, true].map(is_complete), [true, false]);
+    }
+}

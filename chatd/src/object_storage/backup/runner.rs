@@ -276,13 +276,15 @@ impl Runner {
         jobs: &Backups,
         job: &BackupJob,
     ) -> Result<()> {
+        if [0, self.destination.digest()].contains(&job.destination) {
+            return repository.check_not_vanished(jobs, job.destination).await;
+        }
         ensure!(
-            [0, self.destination.digest()].contains(&job.destination)
-                || repository.vanished(jobs, job.destination).await?.is_none(),
-            "the nodes differ in `backup.url`, and {} holds none of the backups: give all of them the same settings",
+            repository.vanished(jobs, job.destination).await?.is_none(),
+            "the nodes differ in `backup.url`, and {} holds none of the backups: give all of them the same storage",
             repository.location()
         );
-        repository.check_not_vanished(jobs, job.destination).await
+        Ok(())
     }
 
     /// Returns only if an upload fails.

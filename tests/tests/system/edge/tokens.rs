@@ -259,6 +259,20 @@ async fn an_unknown_key_is_final_only_after_a_fresh_fetch() {
 }
 
 #[tokio::test]
+async fn an_empty_key_set_from_a_provider_withdraws_no_key() {
+    let signer = Signer::new("a");
+    let answer = Arc::new(Mutex::new(ok(&signer.set)));
+    let url = serve(Arc::clone(&answer), Arc::default());
+    let node = start(&[&format!("auth.jwks_url={url}"), "auth.issuer=us"]);
+    node.until(|| node.get("/readyz").unwrap().0 == 200);
+    *answer.lock().unwrap() = ok(r#"{"keys": []}"#);
+    let foreign = Signer::new("b").token("alice", 600);
+    assert_eq!(send_hello(&node, &foreign).await.err(), Some(4603));
+    node.until(|| node.log().contains("no usable key"));
+    assert!(send_hello(&node, &signer.token("alice", 600)).await.is_ok());
+}
+
+#[tokio::test]
 async fn an_unknown_key_is_retryable_while_the_key_set_cannot_be_loaded() {
     let (old, new) = (Signer::new("old"), Signer::new("new"));
     let (node, file) = trusting(&old);

@@ -172,7 +172,8 @@ async fn an_owner_with_a_verified_backup_expires_those_of_the_cluster_that_it_ha
     .await?;
     manual.run(&node, "chatctl backup create")?;
     ensure!(ids(&node).await?[0] == later);
-    manual.run(&node, &format!("chatctl backup delete {later}"))?;
+    manual.run(&node, "chatctl backup create --max-age 1s")?;
+    ensure!(!ids(&node).await?.contains(&later));
     let segments = manual.folder().join(cluster).join("segments");
     ensure!(!fs::exists(&segments)? || files_below(&segments)?.is_empty());
     Ok(())

@@ -133,6 +133,24 @@ fn files_move_only_with_a_whole_copy_and_the_earlier_folder_delays_receipts() ->
 }
 
 #[test]
+fn a_move_notices_a_truncated_file_of_the_last_of_many_users() -> Result<()> {
+    let folder = scratch::folder()?;
+    let [old, new] = ["old", "new"].map(|it| folder.path().join(it));
+    let (mut node, _) = one_node(folder.path(), &["cluster.shards=1", &url("media", &old)]);
+    // One read returns 32 owners.
+    for number in 0..34 {
+        upload(&node, &format!("user-{number}"));
+    }
+    fs::create_dir(&new)?;
+    copy_directory(&old.join("files"), &new.join("files"))?;
+    let last = files_below(&new.join("files"))?.into_iter().max();
+    fs::write(last.unwrap_or_default(), "")?;
+    restart_with(&mut node, &[&url("media", &new)])?;
+    until_left_behind(&node, "lacks files of this cluster");
+    Ok(())
+}
+
+#[test]
 fn nodes_may_mount_one_folder_at_different_paths() -> Result<()> {
     let folder = scratch::folder()?;
     let [media, link] = ["media", "link"].map(|it| folder.path().join(it));
@@ -293,10 +311,12 @@ fn a_cluster_names_the_files_and_backups_whose_settings_were_removed() -> Result
     restart_with(&mut nodes[1], &[&moved])?;
     until_left_behind(&nodes[1], "An earlier backup destination");
     until("a backup fails at the node with the other URL", || {
-        admin(&nodes[0], "POST", "/v1/backups", &json!({}));
-        report(&nodes[0])["last_attempt"]["error"]
-            .to_string()
-            .contains("the nodes differ in `backup.url`")
+        let error = report(&nodes[0])["last_attempt"]["error"].to_string();
+        let has_failed = error.contains("the nodes differ in `backup.url`");
+        if !has_failed {
+            admin(&nodes[0], "POST", "/v1/backups", &json!({}));
+        }
+        has_failed
     });
     for node in &mut nodes {
         let arguments = &mut node.options_mut().arguments;

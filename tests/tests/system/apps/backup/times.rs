@@ -9,6 +9,8 @@ use chat_tests::{
 use super::{
     UNRELATED,
     automatic::{EVERY_SECOND, next_backup},
+    files_below,
+    integrity::corrupt,
     last_success,
     manual::{Manual, with_settings},
     refuses_to_start,
@@ -89,6 +91,13 @@ async fn a_time_names_the_newest_backup_that_began_by_then() -> Result<()> {
         "is ambiguous",
     )?;
     ensure!(admin(&other).backup(&between).await?.id == first.backup);
+
+    // A damaged backup is not passed over in silence.
+    let mut manifests = files_below(manual.folder())?;
+    manifests.retain(|it| it.ends_with(format!("{}.json", second.backup)));
+    corrupt(&manifests[0])?;
+    let verify = format!("{offline} {}", time(second.started_ms)?);
+    manual.fails(&source, &verify, 5, &second.backup)?;
     Ok(())
 }
 
