@@ -3,6 +3,7 @@
 //! Without `spec.backup.schedule`, the nodes take backups by themselves. They record their jobs, and the operator compares that record with the schedule.
 //! Each request has a label that makes it idempotent, so a repeated one starts no second backup.
 
+pub(crate) mod accepted;
 mod destination;
 mod health;
 pub(crate) mod resources;
@@ -230,7 +231,11 @@ fn scheduled_label(
 
 /// Why what the nodes report does not concern the destination of the spec.
 fn awaited_restart(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    let destination = destination_hash(cluster);
+    let destination = if cluster.has_earlier_backup {
+        (observed.template_annotation(cluster, BACKUP_DESTINATION)).map(str::to_owned)
+    } else {
+        destination_hash(cluster)
+    };
     let mut members = observed.members.iter().filter(|it| it.pod.is_some());
     let member = members.find(|it| it.annotation(BACKUP_DESTINATION) != destination.as_deref())?;
     let message = format!(

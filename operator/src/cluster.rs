@@ -40,6 +40,8 @@ pub(crate) struct Cluster {
     pub(crate) operator_namespace: String,
     /// Whether an operator without five-minute backups has built the pod template, which still fits the spec.
     pub(crate) has_earlier_template: bool,
+    /// Whether `spec.backup` is that of the last accepted spec, which the pod template has, unlike the other fields.
+    pub(crate) has_earlier_backup: bool,
 }
 
 /// Splits `repository:tag`. A registry port and a digest also contain colons.

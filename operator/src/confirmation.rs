@@ -46,7 +46,7 @@ pub(crate) fn keep_backups(cluster: &mut Cluster, observed: &Observed) -> Option
         .find(|it| deletes_more(wanted, it))?;
     *wanted = recorded;
     Some(format!(
-        "spec.backup.retention would delete more backups, so the limits stay {} until you run {command} to confirm.",
+        "spec.backup.retention would delete more backups, so the earlier limits ({}) apply until you run {command} to confirm.",
         json!(wanted)
     ))
 }

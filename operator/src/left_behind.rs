@@ -51,7 +51,7 @@ pub(crate) fn verdict(
     let mut places = report.data_left_behind.clone();
     if !claims.is_empty() {
         let remedy = format!(
-            "The claims {} hold messages of removed nodes. Delete them, or set spec.storage.reclaim.onScaleIn to Delete.",
+            "Messages of removed nodes remain in {}. Delete each such claim, or set spec.storage.reclaim.onScaleIn to Delete.",
             claims.join(", ")
         );
         // The nodes' own sentence lacks this remedy.

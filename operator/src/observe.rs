@@ -80,7 +80,7 @@ pub(crate) async fn observe(
     }
     ask_nodes(nodes, cluster, &mut observed).await;
     observed.backup_resources = read_backup_resources(client, cluster).await?;
-    if backup::resources::needs_listing(cluster, &observed)
+    if backup::resources::needs_listing(&backup::accepted::cluster(cluster, &observed), &observed)
         && let Some(target) = target(cluster, &observed, &observed.members[observed.contact])
     {
         observed.listing = Some(nodes.backups(&target).await);

@@ -103,13 +103,14 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     if step.progress == Progress::Complete {
         actions.extend(unused::credentials(cluster, observed));
     }
+    let backed_up = &crate::backup::accepted::cluster(cluster, observed);
     // The member that is asked must not be about to stop.
     if step.draining != Some(observed.contact) {
-        actions.extend(crate::backup::due(cluster, observed).map(Action::StartBackup));
+        actions.extend(crate::backup::due(backed_up, observed).map(Action::StartBackup));
         let promotes = is_accepted && crate::restore::is_promotion_due(observed);
         actions.extend(promotes.then_some(Action::Promote));
     }
-    actions.extend(backup_resources::actions(cluster, observed));
+    actions.extend(backup_resources::actions(backed_up, observed));
     // A quota may refuse this indefinitely, which must not hold up anything else.
     if is_accepted {
         actions.extend(volumes::expand(cluster, observed));

@@ -236,6 +236,7 @@ impl Reconciler {
             status,
             shards: crate::shards::DEFAULT_COUNT,
             has_earlier_template: false,
+            has_earlier_backup: false,
             operator_namespace: self.options.namespace.clone(),
         })
     }

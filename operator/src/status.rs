@@ -61,6 +61,7 @@ pub(crate) fn status(
         } else {
             cluster.status.accepted_generation
         },
+        accepted_backup: backup::accepted::record(cluster, observed),
         problem: problem::worst(&conditions),
         // A claim's mark is not copied, so deleting unwanted retained claims allows a new bootstrap.
         cluster_id: observed
@@ -110,7 +111,7 @@ pub(crate) fn status(
             .iter()
             .map(|it| membership::member(cluster, observed, it))
             .collect(),
-        backup: backup::status(cluster, observed),
+        backup: backup::status(&backup::accepted::cluster(cluster, observed), observed),
         restore: restore::status(cluster, observed),
         conditions,
     }
@@ -173,7 +174,7 @@ fn conditions(
             },
         ),
         ("TLSReady", tls::verdict(cluster, observed)),
-        ("BackupHealthy", backup::health(cluster, observed)),
+        ("BackupHealthy", backup::health(cluster, observed, progress)),
         (
             "Paused",
             if is_paused {

@@ -176,7 +176,7 @@ async fn start(
 pub(super) fn needs_key(job: &BackupJob) -> bool {
     job.error
         .as_ref()
-        .is_some_and(|it| it.starts_with("KEY_NEEDED: "))
+        .is_some_and(|it| it.starts_with(chat_admin::KEY_NEEDED))
 }
 
 /// A sentence about the media files that the newest backup lacks, if there are any.

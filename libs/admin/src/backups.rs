@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// The code that begins a job's error if a key is missing. A job has no field for a code.
+pub const KEY_NEEDED: &str = "KEY_NEEDED: ";
+
 /// The request to create a backup in the destination that `backup.url` names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]

@@ -30,8 +30,8 @@ pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, MODERATION_SCOPE}
 pub use apps::{App, AppLimits, Apps};
 pub use backups::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupListing, BackupReport, BackupRequest,
-    BackupStatus, BackupVerification, Backups, ClusterRole, DestinationState, PromoteRequest,
-    RemovedDisks,
+    BackupStatus, BackupVerification, Backups, ClusterRole, DestinationState, KEY_NEEDED,
+    PromoteRequest, RemovedDisks,
 };
 pub use bootstrap::{
     BootstrapMember, BootstrapParameters, BootstrapRequest, BootstrapResponse, DiscoveredNode,

@@ -1,8 +1,8 @@
 //! What the nodes have found in the destination, which may differ from what their jobs have recorded.
 
-use chat_admin::DestinationState;
+use chat_admin::{DestinationState, KEY_NEEDED};
 
-use super::{awaited_restart, blocker};
+use super::{awaited_restart, blocker, status};
 use crate::{
     cluster::Cluster,
     finding::{Finding, Verdict, shorten},
@@ -55,7 +55,12 @@ pub(crate) fn verdict(cluster: &Cluster, observed: &Observed) -> Verdict {
         };
         return (None, blocker(cluster, observed).unwrap_or_else(unknown));
     };
-    if let Some(error) = state.error {
+    // Such a job has stored its backup, but a restore also needs the key of the erasures.
+    let failure = status(cluster, observed).and_then(|it| it.last_failure);
+    let lacks_key = failure
+        .map(|it| it.message)
+        .filter(|it| it.starts_with(KEY_NEEDED));
+    if let Some(error) = state.error.clone().or(lacks_key) {
         let message = format!(
             "The nodes cannot read spec.backup.destination: {}",
             shorten(&error)

@@ -2,26 +2,34 @@
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::{Schedule, blocker, destination, destination_in_use, problem, status};
+use super::{Schedule, accepted, blocker, destination, destination_in_use, problem, status};
 use crate::{
     cluster::Cluster,
     crd::Backup,
     finding::{Finding, Verdict},
     object::BACKUP_RETENTION,
     observed::Observed,
+    plan::Progress,
     quantity::seconds,
 };
 
 /// How late the nodes may begin a backup of their own schedule.
 const AUTOMATIC_OVERDUE_AFTER: SignedDuration = SignedDuration::from_mins(15);
 
-pub(crate) fn verdict(cluster: &Cluster, observed: &Observed) -> Verdict {
-    let (Some(spec), Some(status)) = (&cluster.spec.backup, status(cluster, observed)) else {
-        return (Some(false), without_backups(observed));
-    };
+pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, progress: &Progress) -> Verdict {
     if let Some(problem) = problem(cluster) {
         return (Some(false), problem);
     }
+    // While a spec is still being checked, the earlier destination must not make the new one look good.
+    let accepted = accepted::cluster(cluster, observed);
+    let cluster = if matches!(progress, Progress::Invalid(_)) {
+        &accepted
+    } else {
+        cluster
+    };
+    let (Some(spec), Some(status)) = (&cluster.spec.backup, status(cluster, observed)) else {
+        return (Some(false), without_backups(observed));
+    };
     if let Some(cause) = observed
         .backups
         .as_ref()

@@ -49,10 +49,14 @@ pub(crate) fn needs_listing(cluster: &Cluster, observed: &Observed) -> bool {
         return true;
     };
     let is_busy = report.status.job.is_some() && ended_job(report).is_none();
-    if observed.backup_resources.is_none() || state.error.is_some() || is_busy {
+    if observed.backup_resources.is_none() || is_busy {
         return false;
     }
     let mut stored = all(observed).filter(|it| it.recorded().phase == BackupPhase::Completed);
+    // A destination that has named its newest backup answers, so one list shows which ones are unreadable.
+    if state.error.is_some() {
+        return state.newest.is_some() && stored.any(|it| it.recorded().id == state.newest);
+    }
     let has_newest = match &state.newest {
         Some(_) => stored.any(|it| it.recorded().id == state.newest),
         None => stored.next().is_none(),

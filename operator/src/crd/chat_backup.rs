@@ -49,8 +49,10 @@ pub struct ChatBackupSpec {
 /// The state of the backup.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
+// No reconciliation reaches a resource that names no existing cluster.
+#[schemars(extend("default" = {"phase": "Pending", "message": "The operator has found no such ChatCluster yet. Check spec.cluster."}))]
 pub struct ChatBackupStatus {
-    /// `Deleted` means that the backup has expired or was deleted. It is absent until the operator has found the ChatCluster.
+    /// `Deleted` means that the backup has expired or was deleted.
     pub phase: BackupPhase,
     /// The ID, for `spec.bootstrap.backup`.
     #[serde(skip_serializing_if = "Option::is_none")]

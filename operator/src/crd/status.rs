@@ -19,6 +19,9 @@ pub struct ChatClusterStatus {
     /// The newest generation that has passed all checks. Nothing of a later one applies yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accepted_generation: Option<i64>,
+    /// That generation's `spec.backup` as JSON, by which the backups go on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_backup: Option<String>,
     /// The reason of the worst condition. It is absent if none needs attention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

@@ -39,6 +39,7 @@ impl Case {
             default_image: "chatd:1".into(),
             shards: 1,
             has_earlier_template: false,
+            has_earlier_backup: false,
             operator_namespace: "chat-system".into(),
         };
         let voters: Vec<_> = (0..3).map(|it| format!("n{it}")).collect();

@@ -123,3 +123,49 @@ async fn a_source_with_an_untried_ca_is_not_known_to_be_readable() {
     rig.change(json!({"bootstrap": {"source": ca}})).await;
     assert_eq!(rig.condition("RestoreReady"), "Unknown NotChecked");
 }
+
+#[tokio::test]
+async fn a_backup_whose_erasures_need_another_key_is_not_readable() {
+    let mut rig = encrypted(false).await;
+    rig.world().begin_backup("");
+    end_backup(&mut rig, Some("KEY_NEEDED: a restore needs another key")).await;
+    rig.assert_condition("RestoreReady", "False DestinationUnreadable", "another key");
+    rig.world().begin_backup("");
+    rig.settle().await;
+    assert_eq!(rig.condition("RestoreReady"), "False DestinationUnreadable");
+    end_backup(&mut rig, None).await;
+    assert_eq!(conditions(&rig), GREEN);
+}
+
+#[tokio::test]
+async fn a_replaced_key_makes_the_listed_backups_unreadable() {
+    let mut rig = encrypted(false).await;
+    for (key, phase) in [("bmV3", "Unreadable"), ("b2xk", "Completed")] {
+        rig.put("secrets", "keys", json!({"data": {"keys": key}}));
+        rig.settle().await;
+        assert_eq!(rig.get("chatbackups", "chat-b1")["status"]["phase"], phase);
+    }
+}
+
+#[tokio::test]
+async fn backups_follow_the_accepted_schedule_while_a_spec_is_refused() {
+    for backup in [
+        json!({"schedule": "@yearly"}),
+        json!({"destination": bucket("other"), "requestedAt": "now"}),
+        Value::Null,
+    ] {
+        let mut spec = at("backups");
+        spec["backup"]["schedule"] = "@hourly".into();
+        let mut rig = with_keys(spec).await;
+        end_backup(&mut rig, None).await;
+        let settings = json!({"edge": {"no_such_setting": 1}});
+        rig.change(json!({"backup": backup, "settings": settings}))
+            .await;
+        assert_eq!(rig.condition("SpecValid"), "False InvalidSettings");
+        assert_eq!(rig.world().backup_requests.len(), 1, "{backup}");
+        rig.after_minutes(60).await;
+        assert_eq!(rig.world().backup_requests.len(), 2, "{backup}");
+        end_backup(&mut rig, None).await;
+        rig.assert_condition("BackupHealthy", "True BackupSucceeded", "b2");
+    }
+}

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use chat_admin::KEY_NEEDED;
 use chat_objects::Location;
 use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
@@ -51,8 +52,6 @@ const REPAIR_WAIT: Duration = Duration::from_secs(300);
 const REPAIR_POLL: Duration = Duration::from_secs(1);
 /// What the metrics count for a running job: the most that its pieces and the names of its lists take.
 const JOB_MEMORY_BYTES: usize = 16 << 20;
-/// The documented code that begins a job's error if a key is missing. A job has no field for a code.
-const KEY_NEEDED: &str = "KEY_NEEDED: ";
 
 struct Runner {
     caller: Caller,

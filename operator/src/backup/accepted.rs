@@ -1,0 +1,28 @@
+//! Keeps the backups on the last accepted `spec.backup` while a later spec is checked or refused.
+
+use std::borrow::Cow;
+
+use serde_json::json;
+
+use crate::{cluster::Cluster, observed::Observed, plan::is_accepted};
+
+/// The cluster with the `spec.backup` that applies.
+pub(crate) fn cluster<'a>(cluster: &'a Cluster, observed: &Observed) -> Cow<'a, Cluster> {
+    let recorded = cluster.status.accepted_backup.as_deref();
+    let recorded = recorded.filter(|_| !is_accepted(cluster, observed));
+    let Some(backup) = recorded.and_then(|it| serde_json::from_str(it).ok()) else {
+        return Cow::Borrowed(cluster);
+    };
+    let mut earlier = cluster.clone();
+    (earlier.spec.backup, earlier.has_earlier_backup) = (backup, true);
+    Cow::Owned(earlier)
+}
+
+/// The value of `status.acceptedBackup`.
+pub(crate) fn record(cluster: &Cluster, observed: &Observed) -> Option<String> {
+    if is_accepted(cluster, observed) {
+        Some(json!(cluster.spec.backup).to_string())
+    } else {
+        cluster.status.accepted_backup.clone()
+    }
+}
