@@ -3,6 +3,7 @@
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
+use chat_proto::ids::UserId;
 use chat_tests::{
     bucket::Bucket,
     http,
@@ -138,13 +139,16 @@ fn a_move_notices_a_truncated_file_of_the_last_of_many_users() -> Result<()> {
     let [old, new] = ["old", "new"].map(|it| folder.path().join(it));
     let (mut node, _) = one_node(folder.path(), &["cluster.shards=1", &url("media", &old)]);
     // One read returns 32 owners.
-    for number in 0..34 {
-        upload(&node, &format!("user-{number}"));
-    }
+    let mut names = Vec::from_iter((0..34).map(|it| format!("user-{it}")));
+    names.sort_by_key(|it| UserId::of("default", it).key().0);
+    let paths = Vec::from_iter(names.iter().map(|it| upload(&node, it)));
     fs::create_dir(&new)?;
     copy_directory(&old.join("files"), &new.join("files"))?;
-    let last = files_below(&new.join("files"))?.into_iter().max();
-    fs::write(last.unwrap_or_default(), "")?;
+    let last = paths[33].rsplit('/').next().unwrap_or_default();
+    fs::File::options()
+        .write(true)
+        .open(new.join("files").join(last))?
+        .set_len(0)?;
     restart_with(&mut node, &[&url("media", &new)])?;
     until_left_behind(&node, "lacks files of this cluster");
     Ok(())
