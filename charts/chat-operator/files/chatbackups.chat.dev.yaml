@@ -58,6 +58,9 @@ spec:
             - message: The spec of a ChatBackup cannot change. Create another ChatBackup.
               rule: self == oldSelf
           status:
+            default:
+              message: The operator has found no such ChatCluster yet. Check spec.cluster.
+              phase: Pending
             description: The state of the backup.
             nullable: true
             properties:
@@ -71,7 +74,7 @@ spec:
                 type: string
               phase:
                 default: Pending
-                description: '`Deleted` means that the backup has expired or was deleted. It is absent until the operator has found the ChatCluster.'
+                description: '`Deleted` means that the backup has expired or was deleted.'
                 enum:
                 - Pending
                 - Running

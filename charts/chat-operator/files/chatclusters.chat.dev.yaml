@@ -2269,6 +2269,10 @@ spec:
             description: The state of the cluster as the operator last observed it.
             nullable: true
             properties:
+              acceptedBackup:
+                description: That generation's `spec.backup` as JSON, by which the backups go on.
+                nullable: true
+                type: string
               acceptedGeneration:
                 description: The newest generation that has passed all checks. Nothing of a later one applies yet.
                 format: int64

@@ -20,13 +20,24 @@ pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, progress: &Progres
     if let Some(problem) = problem(cluster) {
         return (Some(false), problem);
     }
-    // While a spec is still being checked, the earlier destination must not make the new one look good.
+    if !matches!(progress, Progress::Invalid(_)) {
+        return of_spec(cluster, observed);
+    }
     let accepted = accepted::cluster(cluster, observed);
-    let cluster = if matches!(progress, Progress::Invalid(_)) {
-        &accepted
-    } else {
-        cluster
-    };
+    match of_spec(&accepted, observed) {
+        // The earlier destination must not make the new one look good.
+        (Some(true), found) if accepted.spec.backup != cluster.spec.backup => {
+            let message = format!(
+                "The spec is refused, so the backups follow the earlier spec.backup. {}",
+                found.message
+            );
+            (None, Finding::new("SpecRefused", message))
+        }
+        verdict => verdict,
+    }
+}
+
+fn of_spec(cluster: &Cluster, observed: &Observed) -> Verdict {
     let (Some(spec), Some(status)) = (&cluster.spec.backup, status(cluster, observed)) else {
         return (Some(false), without_backups(observed));
     };

@@ -399,7 +399,7 @@ async fn a_restore_that_missed_the_backups_fails_the_release_and_ignores_an_old_
     // Another reason of `BackupHealthy` does not make a new request stale.
     rig.change(json!({"backup": {"schedule": "never"}})).await;
     rig.change(json!({"backup": {"requestedAt": "now"}})).await;
-    assert_eq!(labels(&rig).len(), 1);
+    assert!(labels(&rig).is_empty(), "a refused spec has applied");
     rig.change(json!({"backup": {"schedule": null}})).await;
     end_backup(&mut rig, None).await;
     assert_eq!(labels(&rig), ["requested now"]);
