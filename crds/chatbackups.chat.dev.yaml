@@ -59,7 +59,7 @@ spec:
               rule: self == oldSelf
           status:
             default:
-              message: The operator has found no such ChatCluster yet. Check spec.cluster.
+              message: The operator has not handled this yet. Check that spec.cluster exists and is not paused.
               phase: Pending
             description: The state of the backup.
             nullable: true

@@ -8,7 +8,7 @@ mod destination;
 mod health;
 pub(crate) mod resources;
 
-use chat_admin::{BackupJob, BackupJobState, BackupRequest};
+use chat_admin::{BackupJob, BackupJobState, BackupRequest, KEY_NEEDED};
 use chrono::{DateTime, TimeZone as _, Utc};
 use croner::{
     Cron, YEAR_UPPER_LIMIT,
@@ -304,14 +304,37 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<BackupSta
         status.running = Some(job.backup.clone());
         return Some(status);
     }
-    status.last_failure = (job.state == BackupJobState::Failed).then(|| FailedBackup {
-        started_at: Time(time_of(job.started_ms)),
-        message: shorten(job.error.as_deref().unwrap_or_default()),
-    });
+    let earlier = status.last_failure.take();
+    status.last_failure =
+        (job.state == BackupJobState::Failed).then(|| failure(job, earlier, jobs));
     if (spec.requested_at.iter()).any(|text| request_label(text) == job.label) {
         status.requested_at.clone_from(&spec.requested_at);
     }
     Some(status)
+}
+
+/// A missing key counts until a backup succeeds, because another error does not show that it is back.
+fn failure(
+    job: &BackupJob,
+    earlier: Option<FailedBackup>,
+    jobs: &chat_admin::BackupStatus,
+) -> FailedBackup {
+    let succeeded_at = jobs.last_success.as_ref().map(|it| time_of(it.started_ms));
+    let lacked_key = earlier.is_some_and(|it| {
+        it.message.starts_with(KEY_NEEDED) && succeeded_at <= Some(it.started_at.0)
+    });
+    let error = job.error.as_deref().unwrap_or_default();
+    let message = if lacked_key && !error.starts_with(KEY_NEEDED) {
+        shorten(&format!(
+            "{KEY_NEEDED}an earlier backup lacked a key, and the newest one has failed too: {error}"
+        ))
+    } else {
+        shorten(error)
+    };
+    FailedBackup {
+        started_at: Time(time_of(job.started_ms)),
+        message,
+    }
 }
 
 /// The condition `ForeignBackups`, or `None` if no node has answered.

@@ -4,23 +4,28 @@ use std::borrow::Cow;
 
 use serde_json::json;
 
-use crate::{cluster::Cluster, observed::Observed, plan::is_accepted};
+use crate::{
+    build::buckets::destination_hash, cluster::Cluster, object::BACKUP_DESTINATION,
+    observed::Observed, plan::is_accepted,
+};
 
 /// The cluster with the `spec.backup` that applies.
 pub(crate) fn cluster<'a>(cluster: &'a Cluster, observed: &Observed) -> Cow<'a, Cluster> {
     let recorded = cluster.status.accepted_backup.as_deref();
     let recorded = recorded.filter(|_| !is_accepted(cluster, observed));
+    // Without an earlier `spec.backup` there is nothing to go on with, and a request waits for the new one.
     let Some(backup) = recorded.and_then(|it| serde_json::from_str(it).ok()) else {
         return Cow::Borrowed(cluster);
     };
     let mut earlier = cluster.clone();
-    (earlier.spec.backup, earlier.has_earlier_backup) = (backup, true);
+    (earlier.spec.backup, earlier.has_earlier_backup) = (Some(backup), true);
     Cow::Owned(earlier)
 }
 
-/// The value of `status.acceptedBackup`.
+/// The value of `status.acceptedBackup`, which changes only once the pod template has the destination.
 pub(crate) fn record(cluster: &Cluster, observed: &Observed) -> Option<String> {
-    if is_accepted(cluster, observed) {
+    let applied = observed.template_annotation(cluster, BACKUP_DESTINATION);
+    if applied == destination_hash(cluster).as_deref() && is_accepted(cluster, observed) {
         Some(json!(cluster.spec.backup).to_string())
     } else {
         cluster.status.accepted_backup.clone()

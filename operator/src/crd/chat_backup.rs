@@ -50,7 +50,7 @@ pub struct ChatBackupSpec {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 // No reconciliation reaches a resource that names no existing cluster.
-#[schemars(extend("default" = {"phase": "Pending", "message": "The operator has found no such ChatCluster yet. Check spec.cluster."}))]
+#[schemars(extend("default" = {"phase": "Pending", "message": "The operator has not handled this yet. Check that spec.cluster exists and is not paused."}))]
 pub struct ChatBackupStatus {
     /// `Deleted` means that the backup has expired or was deleted.
     pub phase: BackupPhase,

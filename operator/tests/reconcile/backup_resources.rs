@@ -108,3 +108,12 @@ async fn a_request_fails_without_a_destination_that_the_cluster_may_write_to() {
         assert!(text(&rig.get("chatbackups", "now")["status"]["message"]).contains(cause));
     }
 }
+
+#[tokio::test]
+async fn a_request_waits_for_the_destination_that_is_added_with_it() {
+    let mut rig = with_keys(json!({})).await;
+    request(&rig, "now", "chat");
+    rig.change(json!({"backup": {"destination": bucket("backups")}}))
+        .await;
+    assert_eq!(list(&rig), ["now Running b1"]);
+}

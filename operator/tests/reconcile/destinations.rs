@@ -133,7 +133,9 @@ async fn a_backup_whose_erasures_need_another_key_is_not_readable() {
     rig.world().begin_backup("");
     rig.settle().await;
     assert_eq!(rig.condition("RestoreReady"), "False DestinationUnreadable");
-    end_backup(&mut rig, None).await;
+    end_backup(&mut rig, Some("a timeout")).await;
+    rig.assert_condition("RestoreReady", "False DestinationUnreadable", "a timeout");
+    automatic_backup(&mut rig).await;
     assert_eq!(conditions(&rig), GREEN);
 }
 
