@@ -2270,7 +2270,7 @@ spec:
             nullable: true
             properties:
               acceptedBackup:
-                description: That generation's `spec.backup` as JSON, by which the backups go on.
+                description: The newest accepted `spec.backup` that the pod template has, as JSON. Backups follow it while a later spec is refused.
                 nullable: true
                 type: string
               acceptedGeneration:

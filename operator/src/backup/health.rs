@@ -7,7 +7,7 @@ use crate::{
     cluster::Cluster,
     crd::Backup,
     finding::{Finding, Verdict},
-    object::BACKUP_RETENTION,
+    object::{BACKUP_DESTINATION, BACKUP_RETENTION},
     observed::Observed,
     plan::Progress,
     quantity::seconds,
@@ -22,6 +22,12 @@ pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, progress: &Progres
     }
     if !matches!(progress, Progress::Invalid(_)) {
         return of_spec(cluster, observed);
+    }
+    let runs_none = observed
+        .template_annotation(cluster, BACKUP_DESTINATION)
+        .is_none();
+    if runs_none && cluster.status.cluster_id.is_some() {
+        return (Some(false), without_backups(observed));
     }
     let accepted = accepted::cluster(cluster, observed);
     match of_spec(&accepted, observed) {

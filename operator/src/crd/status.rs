@@ -19,7 +19,7 @@ pub struct ChatClusterStatus {
     /// The newest generation that has passed all checks. Nothing of a later one applies yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accepted_generation: Option<i64>,
-    /// That generation's `spec.backup` as JSON, by which the backups go on.
+    /// The newest accepted `spec.backup` that the pod template has, as JSON. Backups follow it while a later spec is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accepted_backup: Option<String>,
     /// The reason of the worst condition. It is absent if none needs attention.

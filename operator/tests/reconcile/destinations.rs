@@ -171,3 +171,12 @@ async fn backups_follow_the_accepted_schedule_while_a_spec_is_refused() {
         rig.assert_condition("BackupHealthy", "Unknown SpecRefused", "b2");
     }
 }
+
+#[tokio::test]
+async fn a_refused_first_destination_leaves_the_cluster_without_backups() {
+    let mut rig = with_keys(json!({})).await;
+    let mut spec = at("backups");
+    spec["settings"] = json!({"edge": {"no_such_setting": 1}});
+    rig.change(spec).await;
+    assert_eq!(rig.condition("BackupHealthy"), "False NoBackups");
+}
