@@ -24,6 +24,7 @@ use crate::{
     nodes::{MembershipChange, Nodes, Refusal, Target},
     object::{self, Kind},
     observed::{Observed, is_bound, is_too_small},
+    plan::is_accepted,
     restore, retention, shards,
 };
 
@@ -80,7 +81,8 @@ pub(crate) async fn observe(
     }
     ask_nodes(nodes, cluster, &mut observed).await;
     observed.backup_resources = read_backup_resources(client, cluster).await?;
-    if backup::resources::needs_listing(&backup::accepted::cluster(cluster, &observed), &observed)
+    let backed_up = backup::accepted::cluster(cluster, is_accepted(cluster, &observed));
+    if backup::resources::needs_listing(&backed_up, &observed)
         && let Some(target) = target(cluster, &observed, &observed.members[observed.contact])
     {
         observed.listing = Some(nodes.backups(&target).await);

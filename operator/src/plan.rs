@@ -103,7 +103,7 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     if step.progress == Progress::Complete {
         actions.extend(unused::credentials(cluster, observed));
     }
-    let backed_up = &crate::backup::accepted::cluster(cluster, observed);
+    let backed_up = &crate::backup::accepted::cluster(cluster, is_accepted);
     // The member that is asked must not be about to stop.
     if step.draining != Some(observed.contact) {
         actions.extend(crate::backup::due(backed_up, observed).map(Action::StartBackup));

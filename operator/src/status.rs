@@ -54,14 +54,15 @@ pub(crate) fn status(
     let is_complete = *progress == Progress::Complete;
     let version = Some(cluster.version().to_owned());
     let conditions = conditions(cluster, observed, step, outcome, progress, shards);
+    let is_accepted = is_accepted(cluster, observed);
     ChatClusterStatus {
         observed_generation: cluster.generation,
-        accepted_generation: if is_accepted(cluster, observed) {
+        accepted_generation: if is_accepted {
             cluster.generation
         } else {
             cluster.status.accepted_generation
         },
-        accepted_backup: backup::accepted::record(cluster, observed),
+        accepted_backup: backup::accepted::record(cluster, observed, is_accepted),
         problem: problem::worst(&conditions),
         // A claim's mark is not copied, so deleting unwanted retained claims allows a new bootstrap.
         cluster_id: observed
@@ -111,7 +112,7 @@ pub(crate) fn status(
             .iter()
             .map(|it| membership::member(cluster, observed, it))
             .collect(),
-        backup: backup::status(&backup::accepted::cluster(cluster, observed), observed),
+        backup: backup::status(&backup::accepted::cluster(cluster, is_accepted), observed),
         restore: restore::status(cluster, observed),
         conditions,
     }
@@ -134,6 +135,7 @@ fn conditions(
     shards: Option<ShardCounts>,
 ) -> Vec<Condition> {
     let cluster_id = observed.cluster_id(cluster);
+    let is_refused = matches!(progress, Progress::Invalid(_)) && !is_accepted(cluster, observed);
     let problem = spec_problem(cluster, observed, outcome);
     let quorum = quorum(observed, shards, progress);
     let is_rollout = matches!(step.operation, None | Some(Operation::Rolling));
@@ -174,7 +176,10 @@ fn conditions(
             },
         ),
         ("TLSReady", tls::verdict(cluster, observed)),
-        ("BackupHealthy", backup::health(cluster, observed, progress)),
+        (
+            "BackupHealthy",
+            backup::health(cluster, observed, is_refused),
+        ),
         (
             "Paused",
             if is_paused {

@@ -6,13 +6,13 @@ use serde_json::json;
 
 use crate::{
     build::buckets::destination_hash, cluster::Cluster, object::BACKUP_DESTINATION,
-    observed::Observed, plan::is_accepted,
+    observed::Observed,
 };
 
 /// The cluster with the `spec.backup` that applies.
-pub(crate) fn cluster<'a>(cluster: &'a Cluster, observed: &Observed) -> Cow<'a, Cluster> {
+pub(crate) fn cluster(cluster: &Cluster, is_accepted: bool) -> Cow<'_, Cluster> {
     let recorded = cluster.status.accepted_backup.as_deref();
-    let recorded = recorded.filter(|_| !is_accepted(cluster, observed));
+    let recorded = recorded.filter(|_| !is_accepted);
     // Without an earlier `spec.backup` there is nothing to go on with, and a request waits for the new one.
     let Some(backup) = recorded.and_then(|it| serde_json::from_str(it).ok()) else {
         return Cow::Borrowed(cluster);
@@ -23,9 +23,9 @@ pub(crate) fn cluster<'a>(cluster: &'a Cluster, observed: &Observed) -> Cow<'a, 
 }
 
 /// The value of `status.acceptedBackup`, which changes only once the pod template has the destination.
-pub(crate) fn record(cluster: &Cluster, observed: &Observed) -> Option<String> {
+pub(crate) fn record(cluster: &Cluster, observed: &Observed, is_accepted: bool) -> Option<String> {
     let applied = observed.template_annotation(cluster, BACKUP_DESTINATION);
-    if applied == destination_hash(cluster).as_deref() && is_accepted(cluster, observed) {
+    if applied == destination_hash(cluster).as_deref() && is_accepted {
         Some(json!(cluster.spec.backup).to_string())
     } else {
         cluster.status.accepted_backup.clone()

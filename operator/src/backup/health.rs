@@ -9,18 +9,17 @@ use crate::{
     finding::{Finding, Verdict},
     object::{BACKUP_DESTINATION, BACKUP_RETENTION},
     observed::Observed,
-    plan::Progress,
     quantity::seconds,
 };
 
 /// How late the nodes may begin a backup of their own schedule.
 const AUTOMATIC_OVERDUE_AFTER: SignedDuration = SignedDuration::from_mins(15);
 
-pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, progress: &Progress) -> Verdict {
+pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, is_refused: bool) -> Verdict {
     if let Some(problem) = problem(cluster) {
         return (Some(false), problem);
     }
-    if !matches!(progress, Progress::Invalid(_)) {
+    if !is_refused {
         return of_spec(cluster, observed);
     }
     let runs_none = observed
@@ -29,7 +28,7 @@ pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, progress: &Progres
     if runs_none && cluster.status.cluster_id.is_some() {
         return (Some(false), without_backups(observed));
     }
-    let accepted = accepted::cluster(cluster, observed);
+    let accepted = accepted::cluster(cluster, false);
     match of_spec(&accepted, observed) {
         // The earlier destination must not make the new one look good.
         (Some(true), found) if accepted.spec.backup != cluster.spec.backup => {
