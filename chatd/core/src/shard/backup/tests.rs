@@ -275,10 +275,10 @@ fn a_place_that_the_operator_has_not_seen_is_not_forgotten() {
             ..BackupJob::default()
         },
     );
-    step(&mut world, BackupStep::Verified(Verified::default()));
     for digest in [1, 2] {
         step(&mut world, moved(digest, true));
     }
+    step(&mut world, BackupStep::Verified(Verified::default()));
     step(&mut world, disks(&["a".to_owned(), "b".to_owned()]));
     let mut is_forgotten = |destination, earlier_media: &[u64], disks: &str| {
         let seen = SeenPlaces {
