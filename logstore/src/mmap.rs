@@ -335,18 +335,21 @@ mod tests {
     fn a_range_of_which_a_part_left_memory_is_not_there() {
         use std::os::unix::fs::FileExt as _;
         let page = page_size();
-        let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
-        file.write_all(&vec![7; 8 * page]).unwrap();
-        file.sync_all().unwrap();
-        for advice in [rustix::fs::Advice::DontNeed, rustix::fs::Advice::Random] {
-            rustix::fs::fadvise(&file, 0, None, advice).unwrap();
+        // A miss starts to read its range, so each range needs a file of its own.
+        for (first, count) in [(0, 8), (2, 2)] {
+            let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+            file.write_all(&vec![7; 8 * page]).unwrap();
+            file.sync_all().unwrap();
+            for advice in [rustix::fs::Advice::DontNeed, rustix::fs::Advice::Random] {
+                rustix::fs::fadvise(&file, 0, None, advice).unwrap();
+            }
+            // By a call, which brings this page and no other.
+            file.read_exact_at(&mut [0], 3 * page as u64).unwrap();
+            let map = mapped(&file, &file);
+            let page = page as u64;
+            assert!(map.is_resident(3 * page, page));
+            assert!(!map.is_resident(first * page, count * page));
         }
-        // By a call, which brings this page and no other.
-        file.read_exact_at(&mut [0], 3 * page as u64).unwrap();
-        let map = mapped(&file, &file);
-        let page = page as u64;
-        assert!(map.is_resident(3 * page, page));
-        assert!(!map.is_resident(0, 8 * page) && !map.is_resident(2 * page, 2 * page));
     }
 
     #[test]
