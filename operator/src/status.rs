@@ -135,8 +135,9 @@ fn conditions(
     shards: Option<ShardCounts>,
 ) -> Vec<Condition> {
     let cluster_id = observed.cluster_id(cluster);
-    let is_refused = matches!(progress, Progress::Invalid(_)) && !is_accepted(cluster, observed);
     let problem = spec_problem(cluster, observed, outcome);
+    let is_accepted = is_accepted(cluster, observed);
+    let backups = backup::health(cluster, observed, problem.is_some(), is_accepted);
     let quorum = quorum(observed, shards, progress);
     let is_rollout = matches!(step.operation, None | Some(Operation::Rolling));
     let is_paused = *progress == Progress::Paused;
@@ -176,10 +177,7 @@ fn conditions(
             },
         ),
         ("TLSReady", tls::verdict(cluster, observed)),
-        (
-            "BackupHealthy",
-            backup::health(cluster, observed, is_refused),
-        ),
+        ("BackupHealthy", backups),
         (
             "Paused",
             if is_paused {

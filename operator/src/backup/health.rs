@@ -15,20 +15,30 @@ use crate::{
 /// How late the nodes may begin a backup of their own schedule.
 const AUTOMATIC_OVERDUE_AFTER: SignedDuration = SignedDuration::from_mins(15);
 
-pub(crate) fn verdict(cluster: &Cluster, observed: &Observed, is_refused: bool) -> Verdict {
+pub(crate) fn verdict(
+    cluster: &Cluster,
+    observed: &Observed,
+    is_invalid: bool,
+    is_accepted: bool,
+) -> Verdict {
     if let Some(problem) = problem(cluster) {
         return (Some(false), problem);
     }
-    if !is_refused {
+    if !is_invalid {
         return of_spec(cluster, observed);
     }
     let runs_none = observed
         .template_annotation(cluster, BACKUP_DESTINATION)
         .is_none();
     if runs_none && cluster.status.cluster_id.is_some() {
-        return (Some(false), without_backups(observed));
+        let mut finding = without_backups(observed);
+        if cluster.spec.backup.is_some() {
+            finding.message =
+                "The cluster takes no backups until you correct what SpecValid names.".into();
+        }
+        return (Some(false), finding);
     }
-    let accepted = accepted::cluster(cluster, false);
+    let accepted = accepted::cluster(cluster, is_accepted);
     match of_spec(&accepted, observed) {
         // The earlier destination must not make the new one look good.
         (Some(true), found) if accepted.spec.backup != cluster.spec.backup => {
