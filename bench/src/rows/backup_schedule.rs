@@ -18,6 +18,7 @@ use crate::{
     report::{at_most, print_median},
     service::Chat,
     stored,
+    usage::Usage,
 };
 
 const DAY_S: f64 = 86_400.0;
@@ -137,11 +138,27 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     // The last backup needs a moment after its interval.
     let seconds = u64::from(plan.interval * plan.intervals + plan.interval.min(20) / 2);
     let backups_a_day = DAY_S / f64::from(DEFAULT_INTERVAL_S);
-    let wait = async {
+    let idle_cpu_us = async |node: &Node| {
+        let process = [node::process(node)?];
+        let before = Usage::of(&process)?;
         sleep(Duration::from_secs(seconds)).await;
-        Ok(())
+        anyhow::Ok(Usage::of(&process)?.each_since(&before, seconds).cpu_us)
     };
-    let (idle, ()) = Traffic::during(&bucket, wait).await?;
+    let ((idle, with_us), without_us) = tokio::try_join!(
+        Traffic::during(&bucket, idle_cpu_us(&with)),
+        idle_cpu_us(&without)
+    )?;
+    print_median(
+        "idle: CPU in a second without the schedule",
+        "µs",
+        &[without_us],
+    );
+    at_most(
+        "idle: more CPU with the schedule",
+        "%",
+        5.0,
+        100.0 * (with_us / without_us - 1.0),
+    );
     print_median(
         "lease: requests a day",
         "",
