@@ -24,13 +24,10 @@ pub(crate) fn verdict(
     if let Some(problem) = problem(cluster) {
         return (Some(false), problem);
     }
-    if !is_invalid {
-        return of_spec(cluster, observed);
-    }
     let runs_none = observed
         .template_annotation(cluster, BACKUP_DESTINATION)
         .is_none();
-    if runs_none && cluster.status.cluster_id.is_some() {
+    if is_invalid && runs_none && cluster.status.cluster_id.is_some() {
         let mut finding = without_backups(observed);
         if cluster.spec.backup.is_some() {
             finding.message =
@@ -39,14 +36,14 @@ pub(crate) fn verdict(
         return (Some(false), finding);
     }
     let accepted = accepted::cluster(cluster, is_accepted);
-    match of_spec(&accepted, observed) {
-        // The earlier destination must not make the new one look good.
+    match of_spec(if is_invalid { &accepted } else { cluster }, observed) {
+        // The earlier backups must not make a spec look good that does not apply.
         (Some(true), found) if accepted.spec.backup != cluster.spec.backup => {
             let message = format!(
-                "The spec is refused, so the backups follow the earlier spec.backup. {}",
+                "The spec has not been accepted, so the backups follow the earlier spec.backup. {}",
                 found.message
             );
-            (None, Finding::new("SpecRefused", message))
+            (None, Finding::new("SpecNotAccepted", message))
         }
         verdict => verdict,
     }

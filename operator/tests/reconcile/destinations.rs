@@ -168,7 +168,12 @@ async fn backups_follow_the_accepted_schedule_while_a_spec_is_refused() {
         rig.after_minutes(60).await;
         assert_eq!(rig.world().backup_requests.len(), 2, "{backup}");
         end_backup(&mut rig, None).await;
-        rig.assert_condition("BackupHealthy", "Unknown SpecRefused", "b2");
+        rig.assert_condition("BackupHealthy", "Unknown SpecNotAccepted", "b2");
+        rig.change(json!({"reconcile": "Paused"})).await;
+        assert!(
+            !rig.condition("BackupHealthy").starts_with("True"),
+            "{backup}"
+        );
     }
 }
 
