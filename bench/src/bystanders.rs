@@ -12,7 +12,7 @@ mod cluster;
 use std::{
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -148,19 +148,8 @@ async fn round(plan: &Plan, attack: &Attack) -> Result<Round> {
     settings.extend(plan.set.iter().map(String::as_str));
     let node = Node::start_with(node::options(plan.chatd.as_deref(), &settings)?)?;
     let target = target_of(&node)?;
-    let mut bystanders = Vec::new();
-    for pair in 0..BYSTANDERS {
-        let (from, to) = (format!("bystander-{pair}"), format!("friend-{pair}"));
-        let (mut friend, _) = Link::open(&target, Transport::WebSocket, &to, 1, None).await?;
-        tokio::spawn(async move {
-            while friend.seen().await.is_ok() && friend.flush().await.is_ok() {}
-        });
-        let (link, _) = Link::open(&target, Transport::WebSocket, &from, 1, None).await?;
-        bystanders.push((link, target::To::Name(to)));
-    }
+    let mut bystanders = connect(&node).await?;
     let seconds = Duration::from_secs(plan.seconds.unwrap_or(5).max(1));
-    // The first messages make inboxes; they are not measured.
-    measure(&mut bystanders, WARM_UP, &node).await?;
     let (idle, _) = measure(&mut bystanders, seconds, &node).await?;
     let (stop, counters) = (
         Arc::new(AtomicBool::new(false)),
@@ -198,6 +187,33 @@ async fn round(plan: &Plan, attack: &Attack) -> Result<Round> {
     })
 }
 
+/// Connects the bystanders, and sends the first messages, which create inboxes and are not measured.
+async fn connect(node: &Node) -> Result<Vec<(Link, target::To)>> {
+    let (target, mut bystanders) = (target_of(node)?, Vec::new());
+    for pair in 0..BYSTANDERS {
+        let (from, to) = (format!("bystander-{pair}"), format!("friend-{pair}"));
+        let (mut friend, _) = Link::open(&target, Transport::WebSocket, &to, 1, None).await?;
+        tokio::spawn(async move {
+            while friend.seen().await.is_ok() && friend.flush().await.is_ok() {}
+        });
+        let (link, _) = Link::open(&target, Transport::WebSocket, &from, 1, None).await?;
+        bystanders.push((link, target::To::Name(to)));
+    }
+    measure(&mut bystanders, WARM_UP, node).await?;
+    Ok(bystanders)
+}
+
+/// Runs some work while the bystanders send. Returns its result, and their p99 against that of the idle node.
+pub(crate) async fn beside<T>(
+    node: &Node,
+    work: impl Future<Output = Result<T>>,
+) -> Result<(T, f64)> {
+    let mut bystanders = connect(node).await?;
+    let ([_, idle], _) = measure(&mut bystanders, Duration::from_secs(5), node).await?;
+    let (result, [_, busy]) = measure_during(&mut bystanders, work).await?;
+    Ok((result, busy / idle))
+}
+
 /// Lets the bystanders send for a while: their p50 and p99 in ms, and the most memory that
 /// the node held meanwhile, in bytes.
 async fn measure(
@@ -206,39 +222,53 @@ async fn measure(
     node: &Node,
 ) -> Result<([f64; 2], f64)> {
     let until = Instant::now() + seconds;
+    let watch = async {
+        let mut most: f64 = 0.0;
+        while Instant::now() < until {
+            most = most.max(node::anonymous_bytes(node)?);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(most)
+    };
+    let (most, latencies) = measure_during(bystanders, watch).await?;
+    Ok((latencies, most.max(node::anonymous_bytes(node)?)))
+}
+
+/// Lets the bystanders send until some work ends: its result, and their p50 and p99 in ms.
+async fn measure_during<T>(
+    bystanders: &mut Vec<(Link, target::To)>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<(T, [f64; 2])> {
+    let until = Arc::new(OnceLock::new());
     let tasks: Vec<_> = std::mem::take(bystanders)
         .into_iter()
-        .map(|(link, to)| tokio::spawn(bystander(link, to, until)))
+        .map(|(link, to)| tokio::spawn(bystander(link, to, Arc::clone(&until))))
         .collect();
-    let mut most: f64 = 0.0;
-    while Instant::now() < until {
-        most = most.max(node::anonymous_bytes(node)?);
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let result = work.await;
+    until.get_or_init(Instant::now);
     let mut all = Histogram::<u64>::new_with_bounds(1, 120_000_000, 3)?;
     for task in tasks {
         let (link, to, times) = task.await??;
         bystanders.push((link, to));
         all.add(times)?;
     }
-    most = most.max(node::anonymous_bytes(node)?);
     let ms = |share| {
         #[expect(clippy::cast_precision_loss, reason = "microseconds")]
         let us = all.value_at_quantile(share) as f64;
         us / 1e3
     };
-    Ok(([ms(0.5), ms(0.99)], most))
+    Ok((result?, [ms(0.5), ms(0.99)]))
 }
 
 async fn bystander(
     mut link: Link,
     to: target::To,
-    until: Instant,
+    until: Arc<OnceLock<Instant>>,
 ) -> Result<(Link, target::To, Histogram<u64>)> {
     let mut times = Histogram::<u64>::new_with_bounds(1, 120_000_000, 3)?;
     let origin = Instant::now();
     let (mut due, mut req) = (origin, 0);
-    while due < until {
+    while until.get().is_none_or(|it| due < *it) {
         tokio::time::sleep_until(due.into()).await;
         req += 1;
         link.queue(&message::send(req, &to, TEXT_BYTES, message::stamp(origin)));

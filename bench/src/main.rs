@@ -80,6 +80,8 @@ enum Suite {
     Tenants(rows::tenants::Plan),
     /// The rate and the memory of `chatctl import`, and an import that resumes after a kill.
     Import(rows::import::Plan),
+    /// The rates, the memory and the bystanders of `chatctl export` and of the import of its file.
+    Move(rows::app_move::Plan),
     /// The time of searches in a large inbox, a large channel and the replay corpus, and other users' latency meanwhile.
     Search(rows::search::Plan),
     /// The requests of a search among many groups, and its CPU in one conversation of a growing inbox.
@@ -127,6 +129,7 @@ fn main() -> Result<()> {
         Suite::Moderation(plan) => runtime.block_on(rows::moderation::run(&plan)),
         Suite::Directory(plan) => runtime.block_on(rows::directory::run(&plan)),
         Suite::Tenants(plan) => runtime.block_on(rows::tenants::run(&plan)),
+        Suite::Move(plan) => runtime.block_on(rows::app_move::run(&plan)),
         Suite::Import(plan) => runtime.block_on(rows::import::run(&plan)),
         Suite::Search(plan) => runtime.block_on(rows::search::run(&plan)),
         Suite::SearchScale(plan) => runtime.block_on(rows::search::scale::run(&plan)),

@@ -1,5 +1,6 @@
 //! The rows of docs/internals/benchmarks.md, one file each.
 
+pub(crate) mod app_move;
 pub(crate) mod backup;
 pub(crate) mod backup_schedule;
 pub(crate) mod connections;

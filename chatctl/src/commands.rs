@@ -3,7 +3,8 @@
 pub(crate) mod account_data;
 pub(crate) mod api_key;
 mod app;
-pub(crate) mod audit;
+pub(crate) mod app_move;
+mod audit;
 pub(crate) mod backup;
 pub(crate) mod block;
 pub(crate) mod certs;
@@ -14,7 +15,6 @@ pub(crate) mod device;
 pub(crate) mod directory;
 pub(crate) mod doctor;
 pub(crate) mod e2ee;
-mod export;
 pub(crate) mod group;
 pub(crate) mod group_permissions;
 pub(crate) mod history;
@@ -128,8 +128,8 @@ pub(crate) enum Command {
     /// List, limit, suspend and delete apps, at the admin port.
     #[command(subcommand)]
     App(app::Options),
-    /// Write an app's users, groups and history to a file that `import` reads, through the server API.
-    Export(export::Options),
+    /// Write one cut of an app to a file, with which `import` moves it to another cluster.
+    Export(app_move::export::Options),
     /// List, ban and mute users, and read, export or erase a user's data, through the server API.
     User(user::Options),
     /// Edit or delete any user's message, through the server API.
@@ -201,7 +201,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Push(options) => push::run(global, options).await,
         Command::ApiKey(options) => api_key::run(global, options).await,
         Command::App(options) => app::run(global, options).await,
-        Command::Export(options) => export::run(global, options).await,
+        Command::Export(options) => app_move::export::run(global, options).await,
         Command::User(options) => user::run(global, options).await,
         Command::Message(options) => message::run(global, options).await,
         Command::Reports(options) => reports::run(global, options).await,

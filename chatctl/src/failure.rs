@@ -42,6 +42,8 @@ pub(crate) struct Failure {
     pub(crate) is_forbidden: bool,
     /// The server API has answered with 404.
     pub(crate) is_missing: bool,
+    /// The cluster's feature level lacks the request of the server API.
+    pub(crate) is_unsupported: bool,
     message: String,
     hint: Option<String>,
 }
@@ -54,6 +56,7 @@ impl Failure {
             is_limited: false,
             is_forbidden: false,
             is_missing: false,
+            is_unsupported: false,
             message: message.into(),
             hint: None,
         }
@@ -65,6 +68,12 @@ impl Failure {
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self
+    }
+
+    /// Adds a hint, unless the failure has one.
+    pub(crate) fn or_hint(mut self, hint: &str) -> Self {
+        self.hint.get_or_insert_with(|| hint.to_owned());
         self
     }
 

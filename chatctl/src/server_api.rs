@@ -1,5 +1,7 @@
 //! The options and the client of the server API, for the commands that use it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use chat_client::{
     admin::{Admin, AdminError},
     ids::UserId,
@@ -101,6 +103,7 @@ pub(crate) fn group_segment(typed: &Typed) -> Result<String, Failure> {
 pub(crate) struct Api {
     client: Admin,
     prefix: String,
+    has_answered: AtomicBool,
 }
 
 impl Api {
@@ -110,6 +113,7 @@ impl Api {
             client: Admin::new(&options.api, Some(options.api_key))
                 .trusting(connect::trust(global)),
             prefix: format!("/server/v1/apps/{}{section}", encode(&options.app)),
+            has_answered: AtomicBool::new(false),
         }
     }
 
@@ -158,16 +162,28 @@ impl Api {
         path: &str,
         body: Option<Value>,
     ) -> Result<String, Failure> {
-        let (path, body) = (
-            format!("{}{path}", self.prefix),
-            body.map(|body| body.to_string()),
-        );
-        let body = body.unwrap_or_default();
-        let mut answer = self.client.request(method, &path, &body).await;
+        let body = body.map(|body| body.to_string()).unwrap_or_default();
+        self.send(method, path, &body).await
+    }
+
+    /// Whether any request has reached a server.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.has_answered.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Self::call_for_text`], with a body that is JSON already, or empty.
+    pub(crate) async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<String, Failure> {
+        let path = format!("{}{path}", self.prefix);
+        let mut answer = self.client.request_patiently(method, &path, body).await;
         for _ in 0..RATE_LIMIT_RETRIES {
             if answer.as_ref().is_ok_and(|it| it.status == 429) {
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-                answer = self.client.request(method, &path, &body).await;
+                answer = self.client.request_patiently(method, &path, body).await;
             }
         }
         let answer = answer.map_err(|error| match error {
@@ -186,6 +202,7 @@ impl Api {
             }
             error => error.into(),
         })?;
+        self.has_answered.store(true, Ordering::Relaxed);
         if matches!(answer.status, 200 | 204) {
             return Ok(answer.text);
         }
@@ -198,10 +215,11 @@ impl Api {
             status => {
                 let mut failure =
                     Failure::new(FAILED, format!("HTTP {status}: {}", output::clean(message)));
-                failure.is_transient = matches!(status, 429 | 502..=504);
+                failure.is_transient = matches!(status, 408 | 429 | 502..=504);
                 failure.is_limited = value["error"]["code"] == "RATE_LIMITED";
                 failure.is_forbidden = status == 403;
                 failure.is_missing = status == 404;
+                failure.is_unsupported = value["error"]["code"] == "UNSUPPORTED";
                 Err(failure)
             }
         }

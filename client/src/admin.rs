@@ -263,6 +263,20 @@ impl Admin {
         Ok(answer)
     }
 
+    /// Like [`Self::request`], for one that may take up to a minute.
+    ///
+    /// # Errors
+    /// As [`Self::request`].
+    pub async fn request_patiently(
+        &self,
+        method: &str,
+        path: &str,
+        json: &str,
+    ) -> Result<Answer, AdminError> {
+        let (answer, _) = self.within(BOOTSTRAP_TIMEOUT, (method, path, json)).await?;
+        Ok(answer)
+    }
+
     async fn call<T: DeserializeOwned>(
         &self,
         method: &str,

@@ -97,6 +97,25 @@ impl SegmentReader {
         }
     }
 
+    /// Only the layers above the position `after` and up to `through`, as they were at the flush of `through`, when
+    /// retention had reached `hidden_through`. The caller ensures that no merge has taken one of them since.
+    #[must_use]
+    pub fn between(&self, after: u64, through: u64, hidden_through: u64) -> Self {
+        let is_within = |position| after < position && position <= through;
+        let segments = self
+            .segments
+            .iter()
+            .filter(|it| is_within(it.meta().name.position));
+        let frozen = self.frozen.iter().filter(|it| is_within(it.position));
+        Self {
+            frozen: frozen.cloned().collect(),
+            segments: Arc::new(segments.cloned().collect()),
+            hidden_through,
+            floors: Arc::new(self.floors.below(through)),
+            ..self.clone()
+        }
+    }
+
     /// Its rows. Reads may wait for the disk.
     #[must_use]
     pub fn rows(&self) -> Rows<'_> {

@@ -25,7 +25,7 @@ pub(crate) enum Options {
             long = "scope",
             required = true,
             value_delimiter = ',',
-            value_parser = PossibleValuesParser::new(API_SCOPES.into_iter().chain([chat_admin::MODERATION_SCOPE, "all"]))
+            value_parser = PossibleValuesParser::new(API_SCOPES.into_iter().chain(chat_admin::MOVE_SCOPES).chain([chat_admin::MODERATION_SCOPE, "all"]))
         )]
         scopes: Vec<String>,
     },

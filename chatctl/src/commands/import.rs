@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::app_move::{self, import as moved};
 use crate::{
     failure::{FAILED, Failure},
     options::{Format, Global},
@@ -47,11 +48,38 @@ pub(crate) struct Options {
     )]
     id_prefix: String,
     #[command(flatten)]
+    consent: moved::Consent,
+    #[command(flatten)]
     api: server_api::Options,
 }
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
+    let exported = app_move::file::read_header(&options.path)?;
+    let is_whole = exported
+        .as_ref()
+        .is_some_and(|it| moved::is_of(it, options.api.app()));
     let api = Api::new(global, options.api, "");
+    match &exported {
+        Some(_) if is_whole && !options.id_prefix.is_empty() => {
+            return Err(Failure::usage(
+                "an app keeps its ids when it moves: leave out --id-prefix",
+            ));
+        }
+        Some(header) if is_whole => {
+            return moved::run(
+                global,
+                &api,
+                (&options.path, header),
+                options.consent,
+                options.dry_run,
+            )
+            .await;
+        }
+        Some(header) => {
+            moved::check_records(&options.path, header, options.consent, options.dry_run)?
+        }
+        None => {}
+    }
     let terms: Terms = serde_json::from_value(api.call("GET", "/import", None).await?)
         .map_err(|_| Failure::new(FAILED, "this is not the server API: check --api"))?;
     let file = spool::File::create()?;
@@ -68,7 +96,7 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             let accounts = Accounts::fetch(&api, terms, &names, &options.id_prefix).await?;
             slack::read(export, accounts, &mut plan, &bar)?;
         }
-        None => lines::read(&options.path, &mut plan, &bar)?,
+        None => lines::read(&options.path, exported.is_some(), &mut plan, &bar)?,
     }
     bar.finish_and_clear();
     if terms.is_complete() {

@@ -10,6 +10,7 @@
 //! | `leader.rs` | Keeps its soft state at a shard's leader. |
 
 pub mod accounts;
+pub mod app_move;
 pub mod blocks;
 pub mod channels;
 pub mod directory;

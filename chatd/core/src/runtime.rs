@@ -4,6 +4,7 @@
 //! `host` drives the shards of `multi_raft`, and `leader` does the work of those that lead. The other folders hold the
 //! state and the policy of one mechanism each.
 
+pub mod app_move;
 mod backpressure;
 pub mod compaction;
 mod cut;

@@ -1,4 +1,4 @@
-//! The jobs that read segments for a worker on other threads: prefetches, and the scans of searches.
+//! The jobs that read segments for a worker on other threads: prefetches, and the scans of searches and exports.
 //!
 //! A prefetch loads the blocks for a read that would block. Its result is discarded, and the worker repeats the read
 //! against its current state. It sees segments and frozen memtables, but not later writes. A page that depends on those
@@ -48,7 +48,17 @@ impl Read {
             }
             Work::Scan(scan, newest) => {
                 let segments = self.segments.with_own_cache(SCAN_CACHE_BYTES);
-                let scanned = newest.and_then(|it| scan.run(it, &Rows::new(segments.rows())));
+                let (older, unexported) = match &*scan {
+                    Scan::Search(_) => (segments.clone(), segments),
+                    Scan::Cut(page) => {
+                        let cut = page.runs();
+                        let above =
+                            |after| segments.between(after, cut.through, cut.expired_through);
+                        (above(0), above(cut.since))
+                    }
+                };
+                let [older, unexported] = [&older, &unexported].map(|it| Rows::new(it.rows()));
+                let scanned = newest.and_then(|it| scan.run(it, &older, &unexported));
                 ToHost::Scanned {
                     shard,
                     ticket,

@@ -2,6 +2,7 @@
 //! has a listener of its own, and any node serves it. `docs/apps/server-api.md` is the reference.
 
 mod access;
+mod app_move;
 mod audit;
 mod console;
 mod conversations;
@@ -136,7 +137,8 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         ))
         .routes(routes!(webhooks::list_dead_letters))
         .routes(routes!(webhooks::replay_dead_letters))
-        .routes(routes!(webhooks::discard_dead_letters));
+        .routes(routes!(webhooks::discard_dead_letters))
+        .merge(app_move::routes());
     let (router, document) = OpenApiRouter::with_openapi(openapi::base())
         .nest("/server/v1/apps/{app}", of_app)
         .split_for_parts();

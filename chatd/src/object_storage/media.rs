@@ -12,6 +12,7 @@ pub(super) mod folder;
 mod headers;
 pub(crate) mod http;
 mod location;
+pub(crate) mod moving;
 mod orphans;
 pub(super) mod parts;
 mod pieces;

@@ -78,6 +78,7 @@ pub(super) async fn copy_permissions(accepted: &[Loss], caller: &Caller) -> Resu
                         .call_home(
                             home_of(app),
                             Call::Policy(PolicyChange {
+                                explicit: None,
                                 app,
                                 allow: 0,
                                 deny,

@@ -15,7 +15,7 @@ use crate::shards::caller::{Caller, unexpected};
 use crate::telemetry::metrics::Metrics;
 
 /// How often the limits are read, and the usage is published.
-const REFRESH: Duration = Duration::from_millis(500);
+pub(crate) const REFRESH: Duration = Duration::from_millis(500);
 /// How often a shard is asked for something that it is about to have.
 const POLL: Duration = Duration::from_millis(20);
 /// The shards that one request reads at a time.

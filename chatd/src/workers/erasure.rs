@@ -134,7 +134,7 @@ impl Eraser {
     }
 
     /// A clone with another caller. Procedures need a pinned one, to fail rather than miss half of the doubled shards.
-    fn with_caller(&self, caller: Caller) -> Self {
+    pub(crate) fn with_caller(&self, caller: Caller) -> Self {
         Self {
             caller,
             ..self.clone()

@@ -22,6 +22,10 @@ pub const API_SCOPES: [&str; 11] = [
 /// none that sends as a user.
 pub const MODERATION_SCOPE: &str = "moderation";
 
+/// The scopes of `chatctl export`, and of `chatctl import` of its file. The first reads all data of an app and makes every
+/// shard flush. The second writes rows that no shard can check completely. A key has them only by name.
+pub const MOVE_SCOPES: [&str; 2] = ["app:export", "app:import"];
+
 /// The request to create a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -30,7 +34,7 @@ pub struct ApiKeyRequest {
     pub app: String,
     /// A label for people.
     pub name: String,
-    /// Scopes such as `messages:write`. The word `all` stands for every scope that exists now.
+    /// Scopes such as `messages:write`. The word `all` stands for every scope that exists now, apart from those that move an app.
     pub scopes: Vec<String>,
 }
 

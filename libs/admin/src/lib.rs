@@ -26,7 +26,7 @@ mod settings;
 mod split;
 mod status;
 
-pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, MODERATION_SCOPE};
+pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, MODERATION_SCOPE, MOVE_SCOPES};
 pub use apps::{App, AppLimits, Apps};
 pub use backups::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupListing, BackupReport, BackupRequest,

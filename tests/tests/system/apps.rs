@@ -5,6 +5,7 @@
 mod accounts;
 mod across_features;
 mod api_access;
+mod app_move;
 mod backend;
 mod backup;
 mod channels;
@@ -12,7 +13,6 @@ mod directory;
 mod disk_search;
 mod encryption;
 mod erasure;
-mod export;
 mod import;
 mod json_client;
 mod lifecycle;

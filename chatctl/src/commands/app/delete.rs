@@ -10,6 +10,7 @@ use clap::Args;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 
+use crate::commands::app_move::import as moved;
 use crate::server_api::{self, Api, encode, text};
 use crate::{
     failure::{FAILED, Failure},
@@ -71,14 +72,21 @@ pub(super) async fn run(global: &Global, admin: &Admin, options: Options) -> Res
     let scopes = if dry_run {
         "users:read,groups:read,messages:read,webhooks:read"
     } else {
-        "all"
+        "all,app:import"
     };
-    let request = ApiKeyRequest {
+    let mut request = ApiKeyRequest {
         app: app.clone(),
         name: KEY_NAME.into(),
         scopes: scopes.split(',').map(String::from).collect(),
     };
-    let key = admin.create_api_key(&request).await?;
+    let key = match admin.create_api_key(&request).await {
+        // The previous release does not know the last scope.
+        Err(AdminError::Refused { status: 400, .. }) if !dry_run => {
+            request.scopes.pop();
+            admin.create_api_key(&request).await?
+        }
+        created => created?,
+    };
     let api = Api::new(
         global,
         server_api::Options::new(api, key.key.unwrap_or_default(), app.clone()),
@@ -137,6 +145,7 @@ async fn delete(
         limits.sends_per_second = Some(0);
         admin.set_app_limits(&limits).await?;
         tokio::time::sleep(SUSPENSION_SPREADS).await;
+        moved::cancel(api).await?;
         delete_server_messages(api).await?;
     }
     let mut counts = BTreeMap::new();
@@ -168,6 +177,11 @@ async fn delete(
         let all = rights.as_object_mut().into_iter().flatten();
         all.for_each(|(_, it)| *it = true.into());
         api.call("PATCH", "/permissions", Some(rights)).await?;
+        if !moved::delete_server(api).await? {
+            output::remark(
+                "the profile of @server stays: finalize the upgrade, and run the same command again",
+            );
+        }
     }
     let has_model = admin.ranking().await?.apps.iter().any(|it| it.app == app);
     counts.insert("ranking_models", has_model.into());

@@ -13,12 +13,18 @@ use super::{
     plan::Plan,
     record::{Place, cause},
 };
+use crate::commands::app_move::file::is_for_nodes;
 use crate::failure::Failure;
 
 /// The longest line. It holds a channel with the most members, who have the longest names.
 const MAX_LINE_BYTES: u64 = 16 << 20;
 
-pub(super) fn read(path: &Path, plan: &mut Plan<'_>, bar: &ProgressBar) -> Result<(), Failure> {
+pub(super) fn read(
+    path: &Path,
+    is_export: bool,
+    plan: &mut Plan<'_>,
+    bar: &ProgressBar,
+) -> Result<(), Failure> {
     let unreadable = |error: io::Error| Failure::usage(format!("{}: {error}", path.display()));
     let input: Box<dyn Read> = if path == Path::new("-") {
         Box::new(io::stdin())
@@ -75,6 +81,12 @@ pub(super) fn read(path: &Path, plan: &mut Plan<'_>, bar: &ProgressBar) -> Resul
             Some(0x1f) if place.line == 1 => {
                 return Err(Failure::usage(format!("{place}: the file is compressed"))
                     .hint("use `zcat FILE | chatctl import -`"));
+            }
+            // The command has counted what an export loses with these lines.
+            Some(_) if is_export && is_for_nodes(text) => {}
+            Some(_) if place.line == 1 && is_for_nodes(text) => {
+                return Err(Failure::usage(format!("{place}: a file of `chatctl export` is read twice, and cannot come through a pipe"))
+                    .hint("unpack it to a file, and name that"));
             }
             Some(_) => match serde_json::from_slice(text) {
                 Ok(record) => plan.add(&place, record)?,

@@ -80,6 +80,8 @@ pub enum Feature {
     Accounts,
     /// Changes of a member's addresses.
     AddressChange,
+    /// The export of an app as one cut, and the import of its rows.
+    AppMoves,
     /// Backups of format 2, which can be encrypted and list the media files by shard.
     BackupFormat2,
     /// Online backups.
@@ -250,7 +252,8 @@ impl Feature {
             | Self::SelfJoin
             | Self::SplitChecks
             | Self::TotalRetention => Level(6),
-            Self::DeviceTokens
+            Self::AppMoves
+            | Self::DeviceTokens
             | Self::FileReferences
             | Self::KeyedDeletion
             | Self::LostCursors

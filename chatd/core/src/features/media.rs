@@ -3,7 +3,7 @@
 pub(crate) mod apply;
 pub mod read;
 pub(crate) mod request;
-mod rows;
+pub(crate) mod rows;
 pub(crate) mod scan;
 
 #[cfg(test)]

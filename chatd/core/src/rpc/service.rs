@@ -3,6 +3,7 @@
 //! A call travels like a session's request, so it reaches the shard's leader from any node. Every call
 //! is idempotent, and its caller repeats it after a timeout or a leader change.
 
+pub mod app_move;
 pub mod erasure;
 pub mod media;
 pub mod moderation;
@@ -19,6 +20,7 @@ use self::queues::{Batch, QueueStatus};
 use self::ranking::{Policy, Sample};
 use crate::base::level::Feature;
 use crate::schema::command;
+use crate::schema::command::app_move::AppMove;
 use crate::schema::command::backup::{
     BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, EndBackupJob,
 };
@@ -84,6 +86,17 @@ pub enum Call {
     Backfill(Backfill),
     /// Raises a read mark in an imported conversation, at the user's shard. The reply is [`Reply::Done`].
     ImportMark(ImportMark),
+    /// Applies a step of an export or an import, with its body. The reply is [`Reply::Move`], like that of the next two.
+    Move(Box<AppMove>, bytes::Bytes),
+    /// Reads a page of an export's cut.
+    MovePage(Box<app_move::PageRead>),
+    /// Names users and groups, if they belong to the app.
+    MoveNames {
+        /// The app.
+        app: String,
+        /// Users and groups of this shard.
+        ids: app_move::Ids,
+    },
     /// Shows a signal, from the receiver's shard or the group's home. The reply is [`Reply::Count`] of its users. A
     /// repetition may show it twice.
     Signal {
@@ -123,6 +136,13 @@ impl Call {
     /// The feature without which a shard does not know the call.
     pub(crate) fn feature(&self) -> Feature {
         match self {
+            Self::Move(..)
+            | Self::MovePage(_)
+            | Self::MoveNames { .. }
+            | Self::Read(Query::Move { .. })
+            | Self::Policy(PolicyChange {
+                explicit: Some(_), ..
+            }) => Feature::AppMoves,
             Self::Settle(it) if it.outcomes.iter().any(|it| !it.results.is_empty()) => {
                 Feature::Backend
             }
@@ -285,6 +305,13 @@ pub enum Query {
         /// The lowest hash of an app.
         from: u64,
     },
+    /// This shard's part of an app's export and import. The reply is [`Reply::Move`].
+    Move {
+        /// The hash of the app.
+        app: u64,
+        /// The id of the export.
+        export: u64,
+    },
     /// The state of all queues.
     Queues,
     /// The events of a queue whose next attempt is due.
@@ -320,6 +347,8 @@ pub enum Reply {
     Scanned(Box<ScannedPage>),
     /// The answer to a step or a read of an erasure.
     Erasure(Box<Found>),
+    /// The answer to a step or a read of an export or an import.
+    Move(Box<app_move::MoveReply>),
     /// API keys, by id.
     ApiKeys(Vec<ApiKey>),
     /// The jobs on the backups.

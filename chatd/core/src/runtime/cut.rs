@@ -5,12 +5,14 @@ use chat_proto::ids::ShardId;
 use super::compaction::Hold;
 use crate::base::plant::is_planted;
 use crate::rpc::between_shards::ShardPayload;
+use crate::schema::rows::app_move::Moves;
 use crate::shard::backup::CutRow;
 
 /// What a leader knows of its shard's cuts.
 #[derive(Debug, Default)]
 pub(super) struct CutState {
     pub(super) applied: CutRow,
+    pub(super) moves: Moves,
     /// The highest cut number that a received message has carried.
     pub(super) received: u64,
     pub(super) waiting: Vec<(ShardId, ShardPayload)>,

@@ -7,6 +7,7 @@ use chat_proto::ids::{ConversationId, GroupId, ShardId};
 
 use crate::replication::store::{ReadRows as _, ShardStore};
 use crate::schema::command::Command;
+use crate::schema::command::app_move::{AppMove, MoveStep};
 use crate::schema::command::outbox::{Deliver, Effect, OutboxConfirm};
 use crate::schema::rows::action::Verb;
 use crate::schema::rows::group::{self, Group};
@@ -27,6 +28,8 @@ const MARK_ROWS: usize = 5;
 const OUTBOX_ROWS: usize = 2;
 /// The rows that a queued event counts. They cover the event and its retry.
 const QUEUED_ROWS: usize = 4;
+/// The rows that a discarded inbox is assumed to have beside it, mostly in rosters.
+const DISCARDED_ROWS: usize = 64;
 /// The assumed size of a group whose rows are not in memory.
 const COLD_MEMBERS: usize = 16;
 
@@ -118,6 +121,14 @@ impl<'a, S: ShardStore> Estimator<'a, S> {
                 Command::Replay(replay) => replay.numbers.len() * QUEUED_ROWS,
                 Command::Purge(_) => MAX_BATCH * QUEUED_ROWS,
                 Command::ClaimTokens(page) => page.inboxes.len() * MEMBER_ROWS,
+                Command::AppMove(AppMove {
+                    step: Some(MoveStep::Store(sections)),
+                    ..
+                }) => sections.all.iter().map(|it| it.rows as usize).sum(),
+                Command::AppMove(AppMove {
+                    step: Some(MoveStep::Discard(inboxes)),
+                    ..
+                }) => inboxes.keys.len() * DISCARDED_ROWS,
                 Command::Backfill(page) => page.inboxes.len(),
                 _ => 0,
             }

@@ -2,6 +2,7 @@
 //! added. The `batch` module lays commands out in a log entry.
 
 pub mod accounts;
+pub mod app_move;
 pub mod attach;
 pub mod backup;
 mod batch;
@@ -32,6 +33,7 @@ pub mod veto;
 use bytes::BytesMut;
 
 use self::accounts::Account;
+use self::app_move::AppMove;
 use self::attach::Attach;
 use self::backup::{BackupJob, BackupProgress, BackupUpdate, Cut, EndBackupJob};
 use self::blocks::Block;
@@ -197,6 +199,8 @@ commands! {
     77 ImportMark,
     /// Records how far a user has read a thread.
     78 ThreadMark,
+    /// A step of an app's export or import. It may have a body.
+    79 AppMove,
     /// Records the stage and the progress of a split, in shard 0.
     80 SplitStep,
     /// Seals a shard for a doubling, or unseals it.

@@ -3,6 +3,7 @@
 
 pub mod account;
 pub mod action;
+pub mod app_move;
 pub(crate) mod block;
 pub mod channel;
 pub mod directory;
@@ -48,6 +49,8 @@ pub struct Family {
     pub export: Export,
     /// What a doubling of the shards does to the rows.
     pub division: Division,
+    /// What the move of an app to another cluster does with the rows.
+    pub moves: WhenMoved,
 }
 
 /// The owner of a row, whose inbox key decides its shard.
@@ -152,6 +155,20 @@ pub enum Division {
     ParentOnly,
     /// Only shard 0 has the row, and it never splits.
     SystemOnly,
+}
+
+/// What the export and the import of an app do with a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhenMoved {
+    /// The export has the row. A shard's own row needs code in `features::app_move`, and so does a value with a log
+    /// index or a shard's number.
+    Carried,
+    /// The import writes the row anew from those that it carries.
+    Derived,
+    /// The row stays behind, and the export names it for the operator.
+    Listed,
+    /// The row is state of this cluster, or work that this cluster finishes.
+    Stays,
 }
 
 impl Family {

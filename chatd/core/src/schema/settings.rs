@@ -116,6 +116,9 @@ pub struct Settings {
     /// Counts this shard's changes of the policies that have limits or webhooks.
     #[prost(uint64, tag = "72")]
     pub policy_changes: u64,
+    /// Whether this shard has paused an app for its export, or locked one for its import. Otherwise no command reads which.
+    #[prost(bool, tag = "73")]
+    pub stops_apps: bool,
     /// The last order that has sealed or unsealed this shard. Like the map, it never comes from another shard.
     #[prost(message, optional, boxed, tag = "80")]
     pub seal: Option<Box<SplitOrder>>,
@@ -208,6 +211,7 @@ impl Settings {
             restricted_apps: self.restricted_apps | new.restricted_apps,
             policy_events: self.policy_events,
             policy_changes: self.policy_changes,
+            stops_apps: self.stops_apps,
             backup_begun: self.backup_begun.max(new.backup_begun),
             backup_ended: self.backup_ended.max(new.backup_ended),
             webhooks: webhooks.webhooks.clone(),

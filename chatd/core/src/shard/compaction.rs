@@ -213,6 +213,22 @@ fn advance(progress: Progress, number: u64) -> Stepped<Progress> {
     Ok(Progress { number, ..progress })
 }
 
+/// Makes reads and commands allow for missing messages, as in a shard that has expired some. It hides nothing, because no
+/// run is as old as the first log entry.
+pub(crate) fn count_as_expiring(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+    let mut progress = progress(shard)?;
+    if progress.expired_through == 0 {
+        (
+            progress.expired_through,
+            progress.purged_through,
+            progress.expired_at,
+        ) = (1, 1, 1);
+        progress.planned_through = progress.planned_through.max(1);
+        put_progress(&progress, changes);
+    }
+    Ok(())
+}
+
 fn check_step(old: &Progress, new: &Progress) {
     debug_assert!(
         new.number == old.number + 1

@@ -139,6 +139,8 @@ pub(crate) enum Notice {
     Settings(Settings),
     /// The topology in shard 0 changed.
     Topology,
+    /// An export or an import has begun, advanced or ended.
+    Moves,
     /// A user's account changed.
     Account(UserId, AccountNotice),
     /// A channel or its members in this shard changed.

@@ -91,6 +91,20 @@ pub(crate) fn next(
     Ok(next)
 }
 
+/// Counts an id from another cluster as used, so that the cutoff of an erasure covers its message.
+pub(crate) fn adopt(shard: &View<'_>, id: MsgId, changes: &mut Changes) -> Stepped<()> {
+    let mut last: Last = shard.load(&keys::last())?.unwrap_or_default();
+    if id.0 > last.msg_id {
+        unused::take(
+            &mut last,
+            id,
+            shard.context.ts_ms.saturating_sub(MSG_ID_EPOCH_MS),
+        )?;
+        changes.put(keys::last(), &last);
+    }
+    Ok(())
+}
+
 /// The highest id that the shard has assigned, or 0.
 pub(crate) fn highest(store: &impl Values) -> Result<MsgId, Unreadable> {
     let last: Option<Last> = store.load(&keys::last())?;

@@ -7,7 +7,7 @@ use axum::{
     extract::{FromRequestParts, MatchedPath, RawPathParams},
     http::{HeaderMap, StatusCode, header, request::Parts, uri::Authority},
 };
-use chat_admin::API_SCOPES;
+use chat_admin::{API_SCOPES, MOVE_SCOPES};
 use chatd_core::base::level::Feature;
 use chatd_core::session::check_name;
 
@@ -34,6 +34,9 @@ pub(super) const WEBHOOKS_READ: usize = 7;
 pub(super) const WEBHOOKS_WRITE: usize = 8;
 pub(super) const USERS_EXPORT: usize = 9;
 pub(super) const USERS_ERASE: usize = 10;
+// These continue with `MOVE_SCOPES`.
+pub(super) const APP_EXPORT: usize = 11;
+pub(super) const APP_IMPORT: usize = 12;
 
 /// Whether the scope `moderation` opens a route. None of them sends as a user, or reads a conversation without a report.
 pub(super) fn is_for_moderators(method: &str, path: &str) -> bool {
@@ -67,7 +70,10 @@ impl<const SCOPE: usize> FromRequestParts<Arc<Api>> for Access<SCOPE> {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Error> {
-        authorize(parts, api, API_SCOPES[SCOPE]).await.map(Self)
+        let scope = API_SCOPES
+            .get(SCOPE)
+            .unwrap_or_else(|| &MOVE_SCOPES[SCOPE - API_SCOPES.len()]);
+        authorize(parts, api, scope).await.map(Self)
     }
 }
 
@@ -127,7 +133,9 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
     check_name("app", &context.app)?;
     let limiter = &api.backends.limiter;
     let count = |_: &_| limiter.usage.with(&context.app, |it| it.count_refusal());
-    if !only_reads_or_removes(parts)
+    let is_move = MOVE_SCOPES.contains(&scope);
+    if !is_move
+        && !only_reads_or_removes(parts)
         && let Err(refusal) = limiter.check_not_suspended(&context.app).inspect_err(count)
     {
         return forbidden(
@@ -139,7 +147,8 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
     // Only a valid key is charged, so nobody else can use up an app's limit or observe it.
     let length = parts.headers.get(header::CONTENT_LENGTH);
     let body_bytes = length.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
-    let cost = 1 + body_bytes.unwrap_or(0) / 1024;
+    // An operator has granted a move, so only the memory pools pace its bodies.
+    let cost = 1 + body_bytes.filter(|_| !is_move).unwrap_or(0) / 1024;
     let admitted = api.rate_limiter.admit(&context.app, clock::mono_ms(), cost);
     admitted
         .inspect_err(count)

@@ -291,7 +291,15 @@ pub(super) fn new_op_id() -> Bytes {
 /// Parses a JSON object. An empty body counts as `{}`.
 pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     let invalid = |cause: &dyn std::fmt::Display| {
-        Error::invalid(format!("the body is not valid: {cause:.300}"))
+        // The parser has two wordings for a surrogate without its pair, and neither says what to do.
+        let cause = cause.to_string();
+        let fix = match cause.contains("hex escape") {
+            true => {
+                "; it holds half of a UTF-16 surrogate pair: cut text between characters, not inside an emoji"
+            }
+            false => "",
+        };
+        Error::invalid(format!("the body is not valid: {cause:.300}{fix}"))
     };
     let text = chat_input::text::decode(body).map_err(|error| invalid(&error))?;
     let text = Some(text.trim())

@@ -8,6 +8,7 @@
 
 use std::{
     collections::BTreeSet,
+    ops::Range,
     time::{Duration, SystemTime},
 };
 
@@ -327,6 +328,19 @@ impl Bucket {
     pub(super) async fn object_bytes(&self, path: &Path) -> Result<u64, StoreError> {
         let found = self.objects.store().head(path).await;
         Ok(found.map_err(|error| self.explain(&error))?.size)
+    }
+
+    pub(super) async fn read(
+        &self,
+        file: &MediaFile,
+        range: Range<u64>,
+    ) -> Result<Bytes, StoreError> {
+        let read = self
+            .objects
+            .store()
+            .get_range(&relative_path(file), range)
+            .await;
+        read.map_err(|error| self.explain(&error))
     }
 
     pub(super) async fn arrived(&self, file: &MediaFile) -> Result<BTreeSet<u32>, StoreError> {

@@ -26,6 +26,7 @@ use crate::shard::purge;
 
 pub(crate) mod found;
 pub(crate) mod lifetime;
+pub(crate) mod moved;
 pub(crate) mod references;
 pub(crate) mod referrers;
 pub(crate) mod sweep;

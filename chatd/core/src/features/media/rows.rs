@@ -118,6 +118,9 @@ pub(crate) struct Referred {
     /// The sum of the weights of the shards that still have a group's message.
     #[prost(uint64, tag = "6")]
     pub(crate) weight: u64,
+    /// If the row was imported from another cluster, the time under which its expiry is listed.
+    #[prost(uint64, tag = "7")]
+    pub(crate) imported_ms: u64,
 }
 
 /// An erased user or a deleted group whose referrers are being ended.

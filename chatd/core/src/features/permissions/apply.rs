@@ -74,6 +74,9 @@ pub(crate) fn change(
 /// The policy's `denied` and `explicit` after a change. A user who may not start a conversation of one kind must not
 /// reach strangers through the next.
 fn change_rights(shard: &View<'_>, old: &Policy, change: &PolicyChange) -> (u32, Option<u32>) {
+    if change.explicit.is_some() {
+        return (change.deny, change.explicit);
+    }
     let (mut denied, mut changed) = (
         old.denied & !change.allow | change.deny,
         change.allow | change.deny,

@@ -29,6 +29,7 @@ fn set_policy(node: &mut Node, allow: u32, deny: u32) {
     node.call(
         home,
         Call::Policy(PolicyChange {
+            explicit: None,
             app,
             allow,
             deny,
@@ -416,6 +417,7 @@ fn deny(world: &mut World, right: Right) {
     world.apply(
         home,
         PolicyChange {
+            explicit: None,
             app,
             allow,
             deny,

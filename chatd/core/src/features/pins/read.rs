@@ -5,7 +5,14 @@ use chat_proto::{frame, ids::MsgId};
 use super::rows::{self, Pins};
 use crate::replication::store::{ReadRows, Unreadable};
 use crate::rpc::page::Space;
+use crate::schema::rows::log::Target;
 use crate::shard::conversation::transcript::Transcript;
+
+/// The id of each pinned message of the conversation that a message is in, with the user who has pinned it.
+pub(crate) fn pinned(store: &impl ReadRows, of: &Target) -> Result<Vec<(i64, u64)>, Unreadable> {
+    let Pins { pins } = rows::load_pins(store, of)?;
+    Ok(pins.iter().map(|it| (it.msg_id, it.pinned_by)).collect())
+}
 
 /// The pinned messages below an id that the reader can see.
 pub(crate) fn page(

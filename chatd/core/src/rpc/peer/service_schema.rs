@@ -41,6 +41,9 @@ codec_enum!(Call {
     243 = Backfill(page),
     247 = Signal { app, signal },
     250 = WatchIdle,
+    251 = Move(step, body),
+    252 = MovePage(read),
+    253 = MoveNames { app, ids },
     7 = Read(query),
     8 = Peek(query),
     9 = Watch { queue, version },
@@ -66,6 +69,7 @@ codec_enum!(Query {
     250 = EndpointPage { app, page },
     251 = Policies(page),
     252 = Apps { from },
+    253 = Move { app, export },
     3 = Queues,
     180 = Media(query),
     181 = NeedsSweep { expired_ms },
@@ -134,6 +138,7 @@ codec_enum!(Reply {
     250 = Started(queues),
     251 = Policies { revision, policies },
     252 = Apps { names, next },
+    253 = Move(reply),
     6 = Batch(batch),
 });
 
@@ -174,5 +179,9 @@ codec_protobuf!(
     QueueStatus,
     service::support::Support,
     service::PageFrom,
+    command::app_move::AppMove,
+    service::app_move::PageRead,
+    service::app_move::Ids,
+    service::app_move::MoveReply,
     chat_proto::frame::Signal,
 );

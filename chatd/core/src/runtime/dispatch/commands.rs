@@ -4,8 +4,8 @@ use chat_proto::ids::ConversationId;
 
 use super::{deliver, follow_up};
 use crate::features::{
-    accounts, blocks, directory, erasure, groups, import, media, messages, moderation, operations,
-    permissions, queues, ranking, receipts, threads,
+    accounts, app_move, blocks, directory, erasure, groups, import, media, messages, moderation,
+    operations, permissions, queues, ranking, receipts, threads,
 };
 use crate::replication::store::Unreadable;
 use crate::schema::command::Command;
@@ -26,8 +26,11 @@ pub(crate) fn step(
     changes: &mut Changes,
 ) -> Result<(), Unreadable> {
     changes.clear();
-    let applied = apply(shard, command, changes);
-    match applied.and_then(|()| follow_up::react_to_facts(shard, command, changes)) {
+    let applied = app_move::guard::check_not_locked(shard, command)
+        .and_then(|()| apply(shard, command, changes))
+        .and_then(|()| follow_up::react_to_facts(shard, command, changes))
+        .and_then(|()| app_move::guard::check_not_paused(shard, command, changes));
+    match applied {
         Ok(()) => Ok(()),
         Err(Stop::Refused(refusal)) => {
             changes.refuse(refusal);
@@ -102,6 +105,7 @@ appliers! {
         ImportMessage => import::apply::message,
         ImportMark => import::apply::mark,
         ThreadMark => threads::apply::mark,
+        AppMove => app_move::apply::apply,
     }
 }
 
@@ -115,7 +119,8 @@ fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Stepped<()> {
 /// Records a flush. The host has already frozen the memtable before this entry.
 fn flush(shard: &View<'_>, _: &Flush, changes: &mut Changes) -> Stepped<()> {
     shard::compaction::flush(shard, changes);
-    erasure::apply::flush(shard, changes)
+    erasure::apply::flush(shard, changes)?;
+    app_move::apply::flush(shard, changes)
 }
 
 fn split(shard: &View<'_>, split: &Split, changes: &mut Changes) -> Stepped<()> {
@@ -127,6 +132,7 @@ fn split(shard: &View<'_>, split: &Split, changes: &mut Changes) -> Stepped<()> 
 fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> Stepped<()> {
     shard::compaction::merge(shard, merge, changes)?;
     erasure::apply::planned(shard, merge, changes)?;
+    app_move::apply::after_merge(shard, merge, changes)?;
     shard::backup::after_merge(shard, merge, changes)
 }
 

@@ -5,20 +5,23 @@ use chat_proto::{
     codec::Encoding,
     error::Refusal,
     frame::{self, Body},
-    ids::{DeviceId, GroupId, UserId},
+    ids::{DeviceId, GroupId, ShardId, UserId},
     limits::EVENT_BATCH_BYTES,
 };
 
 use super::reads::{self, ReadAnswer};
 use super::scan::{Scan, Scanned};
 use crate::access::{Actor, Visible, relations};
+use crate::features::app_move;
 use crate::features::ranking::read::{Noted, Ranker};
 use crate::features::search::read::{Searching, Step};
 use crate::features::search::visit::Visit;
 use crate::replication::store::{ReadRows, UncachedRead, Unreadable};
 use crate::rpc::parts::{Part, PartRead};
 use crate::rpc::request::{GroupRead, Read};
+use crate::rpc::service::app_move::{CutPage, MoveReply, PageRead};
 use crate::rpc::service::{Query, Reply};
+use crate::schema::rows::app_move::Origin;
 use crate::schema::rows::{account, channel, erasure, family, keys};
 use crate::schema::view::answer_of;
 use crate::shard::conversation::{history, receipts};
@@ -44,6 +47,12 @@ pub enum Lookup {
     Search(Box<Searching>),
     /// The next step of a round of a merged search.
     SearchRound(Box<Visit>),
+    /// A page of an export's cut, at this shard.
+    Cut(ShardId, Box<PageRead>),
+    /// That page once it is scanned.
+    CutScanned(Option<Result<Box<CutPage>, Unreadable>>),
+    /// The names of those users and groups that belong to an app.
+    Names(String, Vec<u64>),
     /// The training samples of some sends.
     Samples(Noted),
     /// A page of a group, at its home.
@@ -162,10 +171,15 @@ impl Lookup {
 
     /// Takes the result of the scan for which the lookup has waited.
     pub(crate) fn resume(&mut self, scanned: Result<Scanned, Unreadable>) {
-        let scanned = Some(scanned.map(|Scanned::Search(it)| it));
+        let scanned = match scanned {
+            Ok(Scanned::Cut(page)) => return *self = Self::CutScanned(Some(Ok(page))),
+            Ok(Scanned::Search(candidates)) => Some(Ok(candidates)),
+            Err(unreadable) => Some(Err(unreadable)),
+        };
         match self {
             Self::Search(searching) => searching.scanned = scanned,
             Self::SearchRound(visit) => visit.scanned = scanned,
+            Self::CutScanned(page) => *page = scanned.and_then(Result::err).map(Err),
             _ => {}
         }
     }
@@ -201,6 +215,15 @@ impl Lookup {
                 Err(refusal) => Err(refusal),
             },
             Self::SearchRound(visit) => return step_round(rows, visit.clone()),
+            Self::Cut(shard, read) => return plan_cut(rows, *shard, read),
+            Self::CutScanned(page) => {
+                let page = page.clone().transpose()?.map(|it| *it);
+                return Ok(moved(MoveReply {
+                    page,
+                    ..MoveReply::default()
+                }));
+            }
+            Self::Names(app, ids) => return app_move::read::names(rows, app, ids).map(moved),
             Self::Samples(noted) => return Ok(LookedUp::Service(Box::new(noted.samples(rows)?))),
             Self::Part { user, app, read } => {
                 let part = reads::read_part(rows, Actor::reader(*user, app), read)?;
@@ -236,12 +259,7 @@ impl Lookup {
                 return Ok(LookedUp::Service(Box::new(reply)));
             }
             Self::Rows(reads) => {
-                for read in reads {
-                    match read {
-                        UncachedRead::Row(key) => drop(rows.get(key)?),
-                        UncachedRead::Range(range) => drop(rows.range(range)?),
-                    }
-                }
+                reads.iter().try_for_each(|it| load(rows, it))?;
                 return Ok(LookedUp::Service(Box::new(Reply::Done)));
             }
             Self::Writers { user, of } => {
@@ -261,6 +279,7 @@ impl Lookup {
             } => {
                 history::find_head(rows, *user)?;
                 erasure::load_erased(rows, *user)?;
+                rows.get(&Origin::key(user.key()))?;
                 rows.get(&account::revoked_device_key(*user, *device))?;
                 channel::read_memberships(rows, *user)?;
                 rows.range(&keys::all(user.key(), family::DEVICE, &[], devices + 1))?;
@@ -273,6 +292,29 @@ impl Lookup {
             Err(refusal) => LookedUp::Page(Box::new(Err(refusal))),
         })
     }
+}
+
+fn load(rows: &impl ReadRows, read: &UncachedRead) -> Result<(), Unreadable> {
+    match read {
+        UncachedRead::Row(key) => rows.get(key).map(drop),
+        UncachedRead::Range(range) => rows.range(range).map(drop),
+    }
+}
+
+fn moved(reply: MoveReply) -> LookedUp {
+    LookedUp::Service(Box::new(Reply::Move(Box::new(reply))))
+}
+
+fn plan_cut(rows: &impl ReadRows, shard: ShardId, read: &PageRead) -> Result<LookedUp, Unreadable> {
+    Ok(match answer_of(app_move::read::plan(rows, shard, read))? {
+        Ok(scan) => LookedUp::Scan {
+            // The scans of an app's export count as those of one user.
+            user: UserId::of(&read.app, ""),
+            rest: Box::new(Lookup::CutScanned(None)),
+            scan: Box::new(Scan::Cut(scan)),
+        },
+        Err(refusal) => LookedUp::Page(Box::new(Err(refusal))),
+    })
 }
 
 fn step_round(rows: &impl ReadRows, mut visit: Box<Visit>) -> Result<LookedUp, Unreadable> {

@@ -10,8 +10,9 @@ use chat_proto::{
 
 use crate::access::{Actor, Home, InGroup, UseInbox, authorize};
 use crate::features::{
-    accounts, blocks, channels, directory, erasure, groups, media, messages, mls, moderation,
-    native_push, operations, permissions, pins, queues, ranking, receipts, threads, unread,
+    accounts, app_move, blocks, channels, directory, erasure, groups, media, messages, mls,
+    moderation, native_push, operations, permissions, pins, queues, ranking, receipts, threads,
+    unread,
 };
 use crate::replication::store::{ReadRows, Unreadable};
 use crate::rpc::page::{Page, Space};
@@ -307,6 +308,9 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
     match query {
         Query::ApiKeys(id) => queues::read::api_keys(store, id),
         Query::Backups { with_progress } => backup::query(store, with_progress),
+        Query::Move { app, export } => {
+            app_move::read::state(store, app, export).map(|it| Reply::Move(Box::new(it)))
+        }
         Query::Endpoints => queues::read::endpoints(store),
         Query::Media(query) => media::read::query(store, query, now_ms).map(Reply::Media),
         Query::Erasure(query) => {

@@ -75,6 +75,8 @@ fn screen_send(rows: &impl Values, deleted_inboxes: &InboxFloors, send: &mut Sen
     } else if send.to_name.is_some()
         && deleted_inboxes.of(receiver.key().0).is_some()
         && !rows.has(&keys::profile(receiver.key()))?
+        // An import deletes inboxes too.
+        && load_erased(rows, receiver)?.is_some()
     {
         send.to_name = None;
         if send.sender == send.to {

@@ -15,6 +15,7 @@ use crate::rpc::between_shards::ShardPayload;
 use crate::runtime::compaction::Hold;
 use crate::runtime::shared::Shared;
 use crate::schema::command::backup::Cut;
+use crate::schema::rows::app_move::Moves;
 use crate::schema::settings::Settings;
 use crate::shard::backup;
 
@@ -24,9 +25,10 @@ const MAX_WAITING: usize = 256;
 const MAX_WAITING_BYTES: usize = 1 << 20;
 
 impl<S: ShardStore> Leading<'_, S> {
-    /// Reads the shard's cut, when leadership begins and after a cut was applied.
+    /// Reads the shard's cuts, when leadership begins and after they have changed.
     pub(crate) fn load_cut(&mut self) -> Result<(), Unreadable> {
         self.leader.cut.applied = backup::last_cut(self.state.replica.store())?;
+        self.leader.cut.moves = Moves::load(self.state.replica.store())?;
         Ok(())
     }
 
@@ -100,6 +102,9 @@ impl<S: ShardStore> Leading<'_, S> {
         } else {
             Hold::default()
         };
+        if let Some(through) = self.leader.cut.moves.held_through(shared.now.unix_ms) {
+            hold = Hold::new(through.max(hold.through), shared.disk_full);
+        }
         let stage = shared.split_stage();
         hold.delays_trimming = stage == Stage::Splitting;
         if self.leader.split.delays_merges(shared.now.mono_ms, stage) {

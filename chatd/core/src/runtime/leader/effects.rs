@@ -206,6 +206,10 @@ impl<S: ShardStore> Leading<'_, S> {
         match notice {
             // Applying has already stored the settings. Shard 0 now sends them to the other shards.
             Notice::Settings(_) => self.leader.settings_due_ms = 0,
+            Notice::Moves => {
+                let loaded = self.load_cut();
+                self.stop_unless(loaded);
+            }
             // Every replica of shard 0 reads the topology from its rows.
             Notice::Topology => self.leader.split.topology = None,
             Notice::Account(user, notice) => {

@@ -9,6 +9,7 @@ use chat_proto::{
 use super::Leading;
 use crate::replication::store::ShardStore;
 use crate::rpc::session::Attach;
+use crate::schema::rows::app_move::Origin;
 use crate::schema::rows::keys::{self, Values as _};
 
 /// The most events that are read to tell whether a cursor is from another history.
@@ -37,6 +38,7 @@ impl<S: ShardStore> Leading<'_, S> {
         };
         let is_lost = noted == Some(claimed)
             || claimed > head
+            || claimed > acked && self.was_imported_since(user, seen_ms)
             || self.was_never_received(attach, acked, claimed)
             || self.was_never_sent(user, acked, claimed, seen_ms);
         let lost = &mut self.leader.sessions.lost_cursors;
@@ -44,6 +46,16 @@ impl<S: ShardStore> Leading<'_, S> {
             lost.insert((user, attach.device), claimed);
         }
         is_lost
+    }
+
+    /// Whether an import has written the inbox since a device was last seen. It may have replaced what the device has got.
+    fn was_imported_since(&self, user: UserId, seen_ms: u64) -> bool {
+        let origin = self
+            .state
+            .replica
+            .store()
+            .load::<Origin>(&Origin::key(user.key()));
+        origin.is_ok_and(|it| it.is_some_and(|it| it.imported_ms > seen_ms))
     }
 
     /// Whether a device claims a message whose id is above all that it knows.

@@ -160,7 +160,12 @@ impl<S: ShardStore> Leading<'_, S> {
             .map_or(shared.settings.map.epoch, |it| it.epoch);
         // A backup's cut takes the place of the next flush, and is as urgent as a full memtable.
         let cut = self.wanted_cut().filter(|_| !shared.finishing);
-        let gain = cut.map_or_else(|| self.gain_of_flush(shared), |_| Gain::Memory);
+        let is_awaited = cut.is_some() || self.leader.cut.moves.wants_flush() && !shared.finishing;
+        let gain = if is_awaited {
+            Gain::Memory
+        } else {
+            self.gain_of_flush(shared)
+        };
         let is_due = self.leader.flush.is_due(&self.state.flushes, gain);
         let proposals = &mut self.leader.proposals;
         if is_due {

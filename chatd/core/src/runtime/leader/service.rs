@@ -12,6 +12,7 @@ use crate::replication::store::ShardStore;
 use crate::rpc::request::Request;
 use crate::rpc::service::{Call, Reply};
 use crate::rpc::session::Origin;
+use crate::runtime::dispatch::lookup::Lookup;
 use crate::runtime::proposals::queue::Waiter;
 use crate::runtime::reads::cold_reads::Purpose;
 use crate::runtime::shared::Shared;
@@ -65,6 +66,16 @@ impl<S: ShardStore> Leading<'_, S> {
             Call::Resolve(resolve) => resolve.into(),
             Call::Backfill(page) => page.into(),
             Call::ImportMark(mark) => mark.into(),
+            Call::Move(step, body) => {
+                return self.propose_for(shared, *step, body, Waiter::Request(origin));
+            }
+            Call::MovePage(read) => {
+                let lookup = Lookup::Cut(self.state.id, read);
+                return self.look_up(shared, lookup, Purpose::Answer(origin));
+            }
+            Call::MoveNames { app, ids } => {
+                return self.look_up(shared, Lookup::Names(app, ids.all), Purpose::Answer(origin));
+            }
             Call::Signal { app, signal } => {
                 let sent = signals::send(&mut self.features(shared).1, &app, &signal);
                 return match answer_of(sent) {

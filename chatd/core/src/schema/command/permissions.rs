@@ -23,6 +23,9 @@ pub struct PolicyChange {
     /// The new subscriptions, unless the policy has newer ones.
     #[prost(message, optional, tag = "5")]
     pub webhooks: Option<Subscriptions>,
+    /// With this, `deny` is all that users lack, and these are the rights that the backend has set. It needs feature level 7.
+    #[prost(uint32, optional, tag = "6")]
+    pub explicit: Option<u32>,
 }
 
 /// The key whose shard orders the changes of an app's policy.

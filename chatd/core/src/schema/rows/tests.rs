@@ -45,9 +45,9 @@ fn exactly_the_rows_of_users_and_groups_follow_their_owner() {
 
 fn table() -> String {
     let mut table =
-        "| Family | Owner | Level | Sub-key and value | Expiry | Erasure | Export | Doubling |\n"
+        "| Family | Owner | Level | Sub-key and value | Expiry | Erasure | Export | Doubling | Move |\n"
             .to_owned();
-    table += "| --- | --- | --- | --- | --- | --- | --- | --- |\n";
+    table += "| --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
     for family in family::ALL {
         let name = family.name.to_lowercase().replace('_', " ");
         let owner = match family.owner {
@@ -87,9 +87,10 @@ fn table() -> String {
             Division::ParentOnly => "parent only".into(),
             Division::SystemOnly => "shard 0 only".to_owned(),
         };
+        let moves = format!("{:?}", family.moves).to_lowercase();
         let (number, layout) = (family.number, family.layout.trim());
         table += &format!(
-            "| {number} {name} | {owner} | {level} | {layout} | {expiry} | {erasure} | {export} | {division} |\n"
+            "| {number} {name} | {owner} | {level} | {layout} | {expiry} | {erasure} | {export} | {division} | {moves} |\n"
         );
     }
     table

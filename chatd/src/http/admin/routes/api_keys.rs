@@ -8,7 +8,7 @@ use axum::{
     extract::{Path, State},
     http::StatusCode,
 };
-use chat_admin::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, ErrorCode};
+use chat_admin::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, ErrorCode, MOVE_SCOPES};
 use chat_proto::error::Code;
 use chat_proto::error::Refusal;
 use chatd_core::replication::placement::map::SYSTEM;
@@ -106,13 +106,22 @@ fn parse(body: &[u8]) -> Result<ApiKeyRequest, String> {
     check_name("app", &request.app).map_err(|refusal| refusal.message)?;
     check_name("name", &request.name).map_err(|refusal| refusal.message)?;
     let asked = request.scopes;
-    let all = [&API_SCOPES[..], &[chat_admin::MODERATION_SCOPE]].concat();
+    let all = [
+        &API_SCOPES[..],
+        &[chat_admin::MODERATION_SCOPE],
+        &MOVE_SCOPES,
+    ]
+    .concat();
     let is_known = |scope: &String| scope == "all" || all.contains(&scope.as_str());
     if asked.is_empty() || !asked.iter().all(is_known) {
         let known = all.join(", ");
         return Err(format!("`scopes` must name `all`, or some of {known}"));
     }
-    let is_asked = |scope: &&str| asked.iter().any(|it| it == scope || it == "all");
+    let is_asked = |scope: &&str| {
+        asked
+            .iter()
+            .any(|it| it == scope || it == "all" && !MOVE_SCOPES.contains(scope))
+    };
     request.scopes = all.into_iter().filter(is_asked).map(String::from).collect();
     Ok(request)
 }

@@ -33,7 +33,7 @@ pub(crate) fn shards_of(row: &Group) -> Stepped<BTreeMap<ShardId, u32>> {
     Ok(shards)
 }
 
-pub(super) fn store_shards(row: &mut Group, shards: &BTreeMap<ShardId, u32>) {
+pub(crate) fn store_shards(row: &mut Group, shards: &BTreeMap<ShardId, u32>) {
     row.shards.clear();
     let mut before = 0;
     for (shard, members) in shards {

@@ -210,6 +210,7 @@ fn mutes_permissions_and_the_hook_apply_to_every_field_that_others_read() {
         });
         let app = Subscription::hash_of("default");
         let change = PolicyChange {
+            explicit: None,
             app,
             allow: 0,
             deny: !Right::StartDirect.bit(),

@@ -54,11 +54,14 @@ pub(crate) fn update_owners(
     for (key, value) in written {
         let new = value.map(PushTarget::decode).transpose();
         let new = new.map_err(|error| keys::no_value(&key, &error))?;
-        let owner = |it: Option<_>| it.map(|it| owner(shard, InboxKey(key.inbox), &it));
-        let (old, new) = (
-            owner(shard.load(&key)?).transpose()?,
-            owner(new).transpose()?,
-        );
+        // An import writes the profile in the same command.
+        let (inbox, profile) = (InboxKey(key.inbox), keys::profile(InboxKey(key.inbox)));
+        let profile: Profile = changes
+            .written(&profile)?
+            .or(shard.load(&profile)?)
+            .unwrap_or_default();
+        let owner = |it: Option<_>| it.map(|it| owner_in(&profile.app, inbox, &it));
+        let (old, new) = (owner(shard.load(&key)?), owner(new));
         let old = old.filter(|old| new.as_ref().is_none_or(|new| new.token != old.token));
         entries.extend(old.map(|it| (home(&it), Effect::TokenRelease(it))));
         entries.extend(new.map(|it| (home(&it), Effect::TokenClaim(it))));
@@ -155,9 +158,13 @@ pub(crate) fn lose(shard: &View<'_>, loser: &TokenOwner, changes: &mut Changes) 
 /// browser is known by its endpoint and its secret, without which nobody can take over its subscription.
 fn owner(shard: &View<'_>, inbox: InboxKey, target: &PushTarget) -> Stepped<TokenOwner> {
     let profile: Profile = shard.load(&keys::profile(inbox))?.unwrap_or_default();
+    Ok(owner_in(&profile.app, inbox, target))
+}
+
+fn owner_in(app: &[u8], inbox: InboxKey, target: &PushTarget) -> TokenOwner {
     let parts: [&[u8]; 3] = match &target.subscription.to {
         Some(To::Native(it)) => [
-            &profile.app,
+            app,
             crate::schema::command::queues::token_issuer(it).as_bytes(),
             it.token.as_bytes(),
         ],
@@ -168,12 +175,12 @@ fn owner(shard: &View<'_>, inbox: InboxKey, target: &PushTarget) -> Stepped<Toke
     for part in parts {
         hash.update(&(part.len() as u64).to_be_bytes()).update(part);
     }
-    Ok(TokenOwner {
+    TokenOwner {
         token: Bytes::copy_from_slice(&hash.finalize().as_bytes()[..16]),
         inbox: inbox.0,
         device: target.device,
         since_ms: target.since_ms,
-    })
+    }
 }
 
 fn is_same_device(one: &TokenOwner, other: &TokenOwner) -> bool {

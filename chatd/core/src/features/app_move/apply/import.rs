@@ -1,0 +1,232 @@
+//! A shard's steps around the rows of an import.
+
+use chat_proto::{
+    error::Code,
+    ids::{GroupId, InboxKey, MsgId},
+};
+
+use super::{Subject, derived};
+use crate::features::app_move::read::{MAX_DISCARDED, no_such_import};
+use crate::features::app_move::stages;
+use crate::rpc::service::app_move::MoveReply;
+use crate::schema::command::app_move::{Ending, ExportCut, Inboxes, Lock, MaskList, Stage};
+use crate::schema::rows::app_move::{AppImport, Moves, Origin};
+use crate::schema::rows::channel::members_applied_key;
+use crate::schema::rows::directory::{self, Entry, List};
+use crate::schema::rows::erasure::{self, State};
+use crate::schema::rows::family;
+use crate::schema::rows::keys::{self, Values as _};
+use crate::schema::rows::moderation::deleted_key;
+use crate::schema::rows::removed::ALL_IDS;
+use crate::schema::view::{Stepped, View, refuse};
+use crate::shard::changes::Changes;
+use crate::shard::{compaction, message_id, purge};
+
+/// The most apps that are imported at a time.
+const MAX_IMPORTS: usize = 64;
+/// The most reports that one command deletes.
+const REPORTS_PER_COMMAND: usize = 1_024;
+
+fn load(shard: &View<'_>, of: Subject<'_>) -> Stepped<AppImport> {
+    Ok(shard.load(&AppImport::key(of.app))?.unwrap_or_default())
+}
+
+fn locked(shard: &View<'_>, of: Subject<'_>) -> Stepped<(AppImport, ExportCut)> {
+    let import = load(shard, of)?;
+    match import.lock.as_ref().map(|it| it.cut.clone()) {
+        Some(cut) if cut.id == of.export => Ok((import, cut)),
+        _ => Err(no_such_import().into()),
+    }
+}
+
+/// Records that the import of this export changes rows, and returns the generation of its source.
+pub(super) fn begin_change(
+    shard: &View<'_>,
+    of: Subject<'_>,
+    changes: &mut Changes,
+) -> Stepped<u32> {
+    let (old, cut) = locked(shard, of)?;
+    let new = AppImport {
+        source: cut.generation,
+        begun: cut.id,
+        // An import of the whole history may discard any inbox, which no later export could then complete.
+        finished: if cut.base == 0 { 0 } else { old.finished },
+        has_changed: true,
+        ..old.clone()
+    };
+    if new != old {
+        changes.put(AppImport::key(of.app), &new);
+    }
+    Ok(new.source)
+}
+
+pub(super) fn lock(
+    shard: &View<'_>,
+    of: Subject<'_>,
+    Lock { cut, was_active }: &Lock,
+    moves: &mut Moves,
+    changes: &mut Changes,
+) -> Stepped<MoveReply> {
+    if !moves.locked.contains(&of.app) {
+        if moves.locked.len() >= MAX_IMPORTS {
+            let many = format!(
+                "a cluster imports at most {MAX_IMPORTS} apps at a time: finish or delete one of them"
+            );
+            return refuse(Code::LimitExceeded, many);
+        }
+        moves.locked.push(of.app);
+    }
+    let mut import = load(shard, of)?;
+    import.lock = Some(Lock {
+        cut: ExportCut {
+            id: of.export,
+            ..cut.clone()
+        },
+        was_active: import.lock.map_or(*was_active, |it| it.was_active),
+    });
+    changes.put(AppImport::key(of.app), &import);
+    message_id::adopt(shard, MsgId(cut.highest_id), changes)?;
+    if cut.has_expired {
+        compaction::count_as_expiring(shard, changes)?;
+    }
+    let [from, to] = [0, u64::MAX].map(|it| {
+        directory::key(
+            of.app,
+            List::Users,
+            Entry {
+                created_ms: it,
+                id: it,
+            },
+        )
+    });
+    Ok(MoveReply {
+        has_users: !shard.range(&keys::headers(from, to, 1))?.is_empty(),
+        ..MoveReply::default()
+    })
+}
+
+/// Removes what the shard keeps beside some inboxes, and lists them for the next flush.
+pub(super) fn discard(
+    shard: &View<'_>,
+    of: Subject<'_>,
+    inboxes: &Inboxes,
+    moves: &mut Moves,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    begin_change(shard, of, changes)?;
+    for key in inboxes
+        .groups
+        .iter()
+        .map(|it| members_applied_key(GroupId(*it)))
+    {
+        if shard.has(&key)? {
+            changes.delete(key);
+        }
+    }
+    for inbox in inboxes.keys.iter().copied().map(InboxKey) {
+        shard.owns(inbox)?;
+        let origin = shard.load::<Origin>(&Origin::key(inbox))?;
+        if moves.discarding.contains(&inbox.0)
+            || origin.is_some_and(|it| it.position > inboxes.found_at)
+        {
+            continue;
+        }
+        if moves.discarding.len() >= MAX_DISCARDED {
+            let busy = "the shard is deleting other inboxes: try again";
+            return refuse(Code::Unavailable, busy);
+        }
+        moves.discarding.push(inbox.0);
+        for family in [
+            family::PROFILE,
+            family::CONVERSATION,
+            family::PUSH,
+            family::GROUP,
+        ] {
+            for (key, row) in shard.range(&keys::all(inbox, family, &[], usize::MAX))? {
+                derived::unlist(shard, &key, &row, changes)?;
+                // The deletion of a subscription releases its token.
+                if family == family::PUSH {
+                    changes.delete(key);
+                }
+            }
+        }
+        let (from, to) = stages::bounds(Stage::Referrers, of.app, inbox, false);
+        for (key, row) in shard.range(&keys::headers(from, to, usize::MAX))? {
+            derived::remove(shard, &key, &row, changes)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether reports may be left.
+pub(super) fn delete_reports(
+    shard: &View<'_>,
+    of: Subject<'_>,
+    changes: &mut Changes,
+) -> Stepped<bool> {
+    begin_change(shard, of, changes)?;
+    let (from, to) = stages::bounds(Stage::Reports, of.app, keys::SHARD, false);
+    let reports = shard.range(&keys::headers(from, to, REPORTS_PER_COMMAND))?;
+    reports.iter().for_each(|(key, _)| changes.delete(*key));
+    Ok(reports.len() == REPORTS_PER_COMMAND)
+}
+
+pub(super) fn mask(
+    shard: &View<'_>,
+    of: Subject<'_>,
+    list: &MaskList,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    begin_change(shard, of, changes)?;
+    let mut state: State = erasure::load_state(shard)?;
+    for mask in &list.masks {
+        if mask.group == 0 {
+            let key = erasure::erased_key(InboxKey(mask.inbox));
+            match mask.erased {
+                Some(erased) => changes.put(key, &erased),
+                None => changes.delete(key),
+            }
+            derived::list_erased(shard, of.app, mask, changes);
+            state.closings += 1;
+        } else {
+            let key = deleted_key(GroupId(mask.group));
+            match mask.deleted {
+                Some(deleted) => changes.put(key, &deleted),
+                None => changes.delete(key),
+            }
+            state.has_deleted_groups = true;
+        }
+    }
+    state.has_erasures = true;
+    changes.put(erasure::state_key(), &state);
+    Ok(())
+}
+
+pub(super) fn unlock(
+    shard: &View<'_>,
+    of: Subject<'_>,
+    ending: Ending,
+    moves: &mut Moves,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let old = load(shard, of)?;
+    if old.lock.is_none() && (ending != Ending::Complete || old.finished == of.export) {
+        return Ok(());
+    }
+    let (old, cut) = locked(shard, of)?;
+    let new = match ending {
+        Ending::Aborted if old.has_changed => return Err(no_such_import().into()),
+        Ending::Aborted => AppImport { lock: None, ..old },
+        Ending::Deleted => AppImport::default(),
+        Ending::Complete => AppImport {
+            source: cut.generation,
+            begun: cut.id,
+            finished: cut.id,
+            ..AppImport::default()
+        },
+    };
+    changes.put(AppImport::key(of.app), &new);
+    moves.locked.retain(|it| *it != of.app);
+    // The disks may have texts that the source has deleted since an earlier import.
+    purge::schedule_texts(shard, [ALL_IDS], changes)
+}

@@ -1,0 +1,99 @@
+//! Tests a later export after a rehearsal.
+
+use super::*;
+
+#[test]
+fn a_later_export_adds_what_is_new_and_applies_removals() {
+    let (old, new) = (Side::start(&[]), Side::start(&["cluster.shards=2"]));
+    let (api, group) = (&old.api, fill(&old));
+    let path = format!("/groups/{}", text(&group));
+    let doomed = old.say("ann", &group, "deleted later");
+    api.post("/messages", message("dan", "bob", "erased later"));
+    api.put(&format!("{path}/members/bob/sanctions/mute"), json!({}));
+    let first = &old.export("first.jsonl", &[]);
+
+    api.ok(
+        "DELETE",
+        &format!(
+            "/users/ann/conversations/{}/messages/{}",
+            text(&group),
+            text(&doomed)
+        ),
+        Value::Null,
+    );
+    api.ok("DELETE", &format!("{path}/members/cat"), Value::Null);
+    api.ok(
+        "DELETE",
+        &format!("{path}/members/bob/sanctions/mute"),
+        Value::Null,
+    );
+    api.ok("DELETE", "/groups/external:g-true", Value::Null);
+    old.erase("dan", true);
+    until("the name is free", || {
+        api.call("PUT", "/users/dan", &json!({})).0 == 200
+    });
+    api.post("/messages", message("dan", "ann", "a new account"));
+    old.say("bob", &group, "after Cat");
+    old.chatctl(&["app", "suspend", "default"]);
+    let rest = &old.export("rest.jsonl", &["--since", first]);
+
+    new.refuses(&["import", rest], "import that one first");
+    new.chatctl(&["import", first]);
+    new.chatctl(&["import", rest]);
+    new.assert_shows(&old);
+    new.refuses(&["import", first, "--replace"], "would undo");
+    let last = new.say("ann", &group, "not for Cat");
+    let newest = |user| {
+        new.list(&format!(
+            "/users/{user}/conversations/{}/messages",
+            text(&group)
+        ))[0]["id"]
+            .take()
+    };
+    until("a member gets a new message", || newest("bob") == last);
+    assert_ne!(newest("cat"), last);
+}
+
+#[test]
+fn what_was_written_after_an_import_is_replaced_only_on_request() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    let group = fill(&old);
+    let first = &old.export("first.jsonl", &[]);
+    new.chatctl(&["import", first]);
+    new.say("bob", &group, "rehearsal");
+    new.api
+        .post("/messages", message("tester", "ann", "rehearsal"));
+    old.say("ann", &group, "real");
+    let rest = &old.export("rest.jsonl", &["--since", first]);
+
+    new.refuses(&["import", first], "--replace");
+    new.refuses(&["import", rest, "--replace"], "import a whole export");
+    // A refusal leaves the app running.
+    new.say("bob", &group, "still there");
+    assert_eq!(
+        new.json(&["import", first, "--replace"])["replaced"],
+        json!({"users": 4, "groups": 1})
+    );
+    new.chatctl(&["import", rest]);
+    new.assert_shows(&old);
+    new.api.post(
+        "/messages",
+        message("ann", "tester", "a discarded name is not an erased one"),
+    );
+}
+
+#[test]
+fn an_export_cannot_undo_an_erasure_in_the_importing_cluster() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    old.api.post("/messages", message("ann", "bob", "hello"));
+    let first = &old.export("first.jsonl", &[]);
+    new.chatctl(&["import", first]);
+    new.erase("ann", true);
+    new.refuses(
+        &["import", first, "--replace"],
+        "erase that user in the source too",
+    );
+    old.erase("ann", true);
+    new.chatctl(&["import", &old.export("second.jsonl", &[]), "--replace"]);
+    new.assert_shows(&old);
+}
