@@ -20,6 +20,11 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::recorder::Recorder;
 use crate::base::clock;
 
+tokio::task_local! {
+    /// The removals that this task requests are not recorded.
+    pub(crate) static UNRECORDED: ();
+}
+
 /// What a removal is about. The newest record of a subject decides. Variants may be added, but never changed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]

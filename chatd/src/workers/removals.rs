@@ -4,7 +4,8 @@ mod groups;
 mod newer;
 mod server;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use chat_proto::{
     error::{Code, Refusal},
@@ -15,7 +16,7 @@ use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::replication::router;
 use chatd_core::rpc::request::{Request, ToShard};
-use chatd_core::rpc::service::Call;
+use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::runtime::dispatch::acting::Actor;
 use chatd_core::schema::command::accounts::{Account, AccountChange, RevokeDevice};
 use chatd_core::schema::command::media::{MediaChange, MediaStep};
@@ -62,6 +63,7 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
     }
     newest.retain(|_, it| !it.is_undone);
     let count = newest.len();
+    let importing = &importing_apps(caller, count > 0).await;
     // The changes of one group are made in order: a successor must not be removed meanwhile, and members precede bans.
     let (mut groups, mut lists) = (BTreeMap::<u64, Vec<Removal>>::new(), Vec::new());
     for removal in newest.into_values().rev() {
@@ -83,7 +85,7 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
             _ => None,
         }));
         for removal in list {
-            failures.extend(until_repeated(caller, &removal, &owners).await);
+            failures.extend(until_repeated(caller, &removal, &owners, importing).await);
         }
         failures
     };
@@ -96,14 +98,35 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
     failures
 }
 
+/// The hashes of the apps whose import was unfinished at the backup. Their users and groups take no request.
+async fn importing_apps(caller: &Caller, is_needed: bool) -> BTreeSet<u64> {
+    let mut apps = BTreeSet::new();
+    let asks = is_needed && caller.check_feature(Feature::AppMoves).is_ok();
+    for shard in caller.map().data_shards().filter(|_| asks) {
+        let read = Call::Read(Query::Move { app: 0, export: 0 });
+        loop {
+            match caller.call(shard, read.clone()).await {
+                Ok(Reply::Move(state)) => break apps.extend(state.locked),
+                Err(refusal) if refusal.code == Code::Unavailable => sleep(RETRY).await,
+                _ => break,
+            }
+        }
+    }
+    apps
+}
+
 /// Returns the description of a failure.
-async fn until_repeated(caller: &Caller, removal: &Removal, owners: &[u64]) -> Option<String> {
+async fn until_repeated(caller: &Caller, removal: &Removal, owners: &[u64], importing: &BTreeSet<u64>) -> Option<String> {
     let subject = match &removal.subject {
         // The address of a file is a secret.
         Subject::File { user, id, .. } => format!("File {{ user: {user}, id: {id} }}"),
         subject => format!("{subject:?}"),
     };
     let (app, mut attempts) = (&removal.app, 0);
+    let is_setting = matches!(removal.subject, Subject::App | Subject::Webhook(_) | Subject::WebhookUrl { .. });
+    if !is_setting && importing.contains(&Subscription::hash_of(app)) {
+        return Some(format!("{subject} in the app \"{app}\": the backup was taken during the app's import"));
+    }
     loop {
         let refusal = Box::pin(repeat_one(caller, removal, owners)).await.err()?;
         attempts += 1;

@@ -241,7 +241,7 @@ fn write_page(
 /// The answer to the request for a piece of a file.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Piece {
+enum Contents {
     Piece {
         bytes: u64,
         data: String,
@@ -258,8 +258,8 @@ fn write_piece(
     answer: &str,
 ) -> Result<(), Failure> {
     let (mut upload, bytes, data) = match (parse(answer)?, position.parts[part].files.pop_front()) {
-        (Piece::Piece { bytes, data }, Some(upload)) => (upload, bytes, data),
-        (Piece::Lost, _) => {
+        (Contents::Piece { bytes, data }, Some(upload)) => (upload, bytes, data),
+        (Contents::Lost, _) => {
             let lost = "files whose contents the source has lost";
             *position.totals.left_out.entry(lost.into()).or_default() += 1;
             return Ok(());

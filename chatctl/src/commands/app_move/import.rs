@@ -38,6 +38,8 @@ struct Steps<'a> {
 #[derive(Deserialize)]
 struct Target {
     is_unfinished: bool,
+    /// Whether only the last step is missing.
+    is_stored: bool,
     stores_files: bool,
 }
 
@@ -160,14 +162,22 @@ pub(crate) async fn run(
             .left_out
             .insert("files, because this cluster has no media.url".into(), files);
     }
-    let written = steps.review(false).await?;
+    let written = match target.is_stored {
+        true => Written::default(),
+        false => steps.review(false).await?,
+    };
     check_losses(&totals.left_out, consent, dry_run)?;
     if !written.is_empty() && !consent.replace {
         return Err(written.refusal());
     }
     if !dry_run {
-        let stored = store(global, &steps, (path, header), &target, consent).await;
-        stored.map_err(|it| it.or_hint("run the same command again: the app stays unavailable here until an import has finished"))?;
+        let stored = async {
+            if !target.is_stored {
+                store(global, &steps, path, &target, consent).await?;
+            }
+            finish(&steps, header).await
+        };
+        stored.await.map_err(|it| it.or_hint("run the same command again: the app stays unavailable here until an import has finished"))?;
     }
     if global.output == Format::Json {
         let replaced = json!({"users": written.users, "groups": written.groups});
@@ -209,7 +219,7 @@ pub(crate) async fn run(
 async fn store(
     global: &Global,
     steps: &Steps<'_>,
-    (path, header): (&Path, &Header),
+    path: &Path,
     target: &Target,
     consent: Consent,
 ) -> Result<(), Failure> {
@@ -231,7 +241,11 @@ async fn store(
         distribute(global, path, target.stores_files, senders),
         uploads,
     )
-    .await?;
+    .await
+    .map(drop)
+}
+
+async fn finish(steps: &Steps<'_>, header: &Header) -> Result<(), Failure> {
     let state: Value = parse(
         &steps
             .take(json!({"step": "finish", "rights": header.rights}))
@@ -299,11 +313,16 @@ async fn upload(
     Ok(())
 }
 
+/// Whether the node, or the one that has made the key, is below feature level 7.
+fn cannot_move(failure: &Failure) -> bool {
+    failure.is_unsupported || failure.is_missing || failure.message().contains("scope app:import")
+}
+
 /// Removes what an unfinished import has stored, if there is one. Its app takes no other deletion.
 pub(crate) async fn cancel(api: &Api) -> Result<(), Failure> {
     let steps = Steps { api, cut: None };
     let target: Target = match steps.take(json!({"step": "check"})).await {
-        Err(failure) if failure.is_unsupported || failure.is_missing => return Ok(()),
+        Err(failure) if cannot_move(&failure) => return Ok(()),
         answer => parse(&answer?)?,
     };
     if target.is_unfinished {
@@ -318,7 +337,7 @@ pub(crate) async fn cancel(api: &Api) -> Result<(), Failure> {
 pub(crate) async fn delete_server(api: &Api) -> Result<bool, Failure> {
     let steps = Steps { api, cut: None };
     match steps.take(json!({"step": "delete_server"})).await {
-        Err(failure) if failure.is_unsupported || failure.is_missing => Ok(false),
+        Err(failure) if cannot_move(&failure) => Ok(false),
         answer => answer.map(|_| true),
     }
 }

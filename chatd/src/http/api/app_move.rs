@@ -18,6 +18,7 @@ use utoipa_axum::router::OpenApiRouter;
 use super::error::Error;
 use super::input::Context;
 use super::state::Api;
+use crate::shards::removals::UNRECORDED;
 use crate::workers::erasure::Eraser;
 
 pub(super) fn routes() -> OpenApiRouter<Arc<Api>> {
@@ -70,7 +71,9 @@ where
             export,
         })
     };
-    Ok(Box::pin(api.caller.under_one_map(attempt)).await?)
+    // No user has asked for what an import deletes or suspends, so a restore must not repeat it.
+    let attempts = Box::pin(api.caller.under_one_map(attempt));
+    Ok(UNRECORDED.scope((), attempts).await?)
 }
 
 type Mover = Move<Eraser>;

@@ -72,7 +72,7 @@ impl Recorder {
             return;
         };
         let removals = Removal::of(request);
-        if !removals.is_empty() {
+        if !removals.is_empty() && super::UNRECORDED.try_get().is_err() {
             let described = request.describe();
             let key = (described.session, described.req.unwrap_or_default());
             lock(&stripes[key.0.number as usize % STRIPES]).insert(key, removals);

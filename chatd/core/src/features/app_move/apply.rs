@@ -56,6 +56,7 @@ pub(crate) fn apply(shard: &View<'_>, command: &AppMove, changes: &mut Changes) 
         Some(MoveStep::Mask(list)) => import::mask(shard, of, list, changes)?,
         Some(MoveStep::Store(sections)) => {
             let source = import::begin_change(shard, of, changes)?;
+            import::check_nothing_lost(shard, of)?;
             reply = rows::store(shard, of, source, sections, changes)?;
         }
         Some(MoveStep::Unlock(ending)) => import::unlock(

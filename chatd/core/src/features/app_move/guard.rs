@@ -10,8 +10,12 @@ use crate::schema::settings::subscription::Subscription;
 use crate::schema::view::{Stepped, View, refuse};
 use crate::shard::changes::Changes;
 
-/// Refuses a command before it reads the rows of an unfinished import.
+/// Refuses a command before it reads the rows of an unfinished import. An erasure hides its user all the same, because a
+/// restore serves nobody until it has.
 pub(crate) fn check_not_locked(shard: &View<'_>, command: &Command) -> Stepped<()> {
+    if matches!(command, Command::Erase(_)) {
+        return Ok(());
+    }
     match moves_of(shard, command)? {
         Some((app, moves)) if moves.locked.contains(&app) => refuse(
             Code::Unavailable,

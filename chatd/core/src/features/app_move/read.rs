@@ -22,7 +22,7 @@ pub(crate) const MAX_DISCARDED: usize = 192;
 
 /// The refusal of a step or a read whose cut is gone.
 pub(crate) fn no_such_export() -> Refusal {
-    let ended = "the cut of this export is gone, after an hour without use, two further exports of the app, a full disk or a loss of data";
+    let ended = "the cut of this export is gone, after an hour without use, a day in all, two further exports of the app, a full disk or a loss of data";
     Refusal::new(Code::NotFound, ended)
 }
 
@@ -48,6 +48,7 @@ pub(crate) fn state(store: &impl ReadRows, app: u64, export: u64) -> Result<Move
         generation: settings.generation,
         highest_id: message_id::highest(store)?.0,
         is_busy: !moves.discarding.is_empty(),
+        locked: moves.locked,
         ..MoveReply::default()
     })
 }

@@ -233,4 +233,7 @@ pub struct MoveReply {
     pub(crate) page: Option<CutPage>,
     #[prost(uint32, tag = "11")]
     pub(crate) generation: u32,
+    /// The hashes of all apps that are being imported.
+    #[prost(fixed64, repeated, tag = "12")]
+    pub locked: Vec<u64>,
 }

@@ -12,7 +12,7 @@ use chat_proto::{
 use super::Move;
 use crate::features::app_move::read::{MAX_DISCARDED, no_such_import};
 use crate::features::erasure::procedure::drain;
-use crate::rpc::service::app_move::{Changed, RowPage};
+use crate::rpc::service::app_move::{Changed, MoveReply, RowPage};
 use crate::runtime::file_sweep::Service;
 use crate::schema::command::app_move::{
     Ending, ExportCut, Inboxes, Lock, MaskList, MoveStep, Section, Sections, Stage,
@@ -48,14 +48,29 @@ fn conflict<T>(message: &str) -> Result<T, Refusal> {
 }
 
 impl<C: Service> Move<C> {
-    /// What the shards know of the app's imports. It counts as locked until the last shard is unlocked.
-    pub async fn import_state(&self) -> Result<AppImport, Refusal> {
+    async fn states(&self) -> Result<Vec<MoveReply>, Refusal> {
         let mut states = Vec::new();
         for shard in self.cluster.shards() {
             states.push(self.state(shard));
         }
-        let states: Result<Vec<_>, _> = self.cluster.all(states).await.into_iter().collect();
-        let imports = Vec::from_iter(states?.into_iter().map(|it| it.import));
+        self.cluster.all(states).await.into_iter().collect()
+    }
+
+    /// Whether the export is stored whole and only some shards are unlocked. Users may have written to those since.
+    pub async fn is_partly_unlocked(&self) -> Result<bool, Refusal> {
+        let (locked, open): (Vec<_>, Vec<_>) =
+            (self.states().await?.into_iter()).partition(|it| it.import.lock.is_some());
+        let awaits_unlock = |it: &MoveReply| {
+            it.import.locked_for() == Some(self.export)
+                && it.import.has_changed
+                && it.import.locked_in == it.generation
+        };
+        Ok(locked.iter().any(awaits_unlock) && open.iter().any(|it| it.import.finished == self.export))
+    }
+
+    /// What the shards know of the app's imports. It counts as locked until the last shard is unlocked.
+    pub async fn import_state(&self) -> Result<AppImport, Refusal> {
+        let imports = Vec::from_iter(self.states().await?.into_iter().map(|it| it.import));
         let newest = imports.iter().max_by_key(|it| (it.has_changed, it.begun));
         Ok(AppImport {
             finished: imports.iter().map(|it| it.finished).min().unwrap_or(0),

@@ -102,6 +102,9 @@ pub struct AppImport {
     /// Whether the shard's rows have changed since the app last ran.
     #[prost(bool, tag = "5")]
     pub has_changed: bool,
+    /// This cluster's generation when the lock was taken.
+    #[prost(uint32, tag = "6")]
+    pub locked_in: u32,
 }
 
 impl AppImport {

@@ -105,8 +105,9 @@ async fn take(mover: Mover, cut: Option<&ExportCut>, step: &Step) -> Result<Valu
                 None => mover.import_state().await?,
             };
             let stores_files = mover.cluster.media()?.is_on();
+            let is_stored = mover.is_partly_unlocked().await?;
             return Ok(
-                json!({"is_unfinished": earlier.lock.is_some(), "stores_files": stores_files}),
+                json!({"is_unfinished": earlier.lock.is_some(), "is_stored": is_stored, "stores_files": stores_files}),
             );
         }
         (Step::Lock, Some(cut)) => return lock(&mover, cut).await.map(|()| json!(Id(cut.id))),
@@ -141,6 +142,9 @@ async fn take(mover: Mover, cut: Option<&ExportCut>, step: &Step) -> Result<Valu
                 Written::Count
             };
             let replaced = mover.review(cut, &page.changed, written).await?;
+            if *replaces && !page.changed.is_empty() {
+                with_id(survey.0).renew().await?;
+            }
             return Ok(
                 json!({"users": replaced.users, "groups": replaced.groups, "next": page.next.map(Token)}),
             );

@@ -15,6 +15,8 @@ use crate::schema::view::{Stepped, View, refuse};
 /// The most cuts that are open at a time, and the most of one app.
 const MAX_EXPORTS: usize = 16;
 const MAX_EXPORTS_OF_APP: usize = 2;
+/// No cut is renewed for longer, because it holds up the purges of all apps.
+const MAX_AGE_MS: u64 = 24 * 60 * 60_000;
 
 /// Opens an export, if need be in place of the app's one that was idle longest.
 pub(super) fn pause(
@@ -101,6 +103,9 @@ pub(super) fn renew(
 ) -> Stepped<()> {
     let export = find(shard, of, moves)?;
     if export.position == 0 || export.is_paused && !resumes {
+        return Err(no_such_export().into());
+    }
+    if !resumes && shard.context.ts_ms.saturating_sub(export.id >> 10) > MAX_AGE_MS {
         return Err(no_such_export().into());
     }
     (export.is_paused, export.renewed_ms) = (false, shard.context.ts_ms);

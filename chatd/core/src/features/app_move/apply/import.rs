@@ -13,7 +13,7 @@ use crate::schema::command::app_move::{Ending, ExportCut, Inboxes, Lock, MaskLis
 use crate::schema::rows::app_move::{AppImport, Moves, Origin};
 use crate::schema::rows::channel::members_applied_key;
 use crate::schema::rows::directory::{self, Entry, List};
-use crate::schema::rows::erasure::{self, State};
+use crate::schema::rows::erasure::{self, Erased, State};
 use crate::schema::rows::family;
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::moderation::deleted_key;
@@ -37,6 +37,34 @@ fn locked(shard: &View<'_>, of: Subject<'_>) -> Stepped<(AppImport, ExportCut)> 
         Some(cut) if cut.id == of.export => Ok((import, cut)),
         _ => Err(no_such_import().into()),
     }
+}
+
+fn generation(shard: &View<'_>) -> u32 {
+    shard.settings().map_or(0, |it| it.generation)
+}
+
+/// Refuses to go on with an import whose confirmed steps a restore or a loss of data may have taken.
+pub(super) fn check_nothing_lost(shard: &View<'_>, of: Subject<'_>) -> Stepped<()> {
+    if load(shard, of)?.locked_in != generation(shard) {
+        let lost = "this cluster was restored or has lost data during the import, which must begin again";
+        return refuse(Code::Conflict, lost);
+    }
+    Ok(())
+}
+
+/// Refuses to import a user whom this cluster has erased after the export, and after this `erasure` in the source.
+pub(super) fn check_erasure_stays(
+    shard: &View<'_>,
+    of: Subject<'_>,
+    inbox: InboxKey,
+    erasure: u64,
+) -> Stepped<()> {
+    let here = shard.load::<Erased>(&erasure::erased_key(inbox))?;
+    if here.is_some_and(|it| it.erasure > erasure.max(of.export)) {
+        let undone = "a user was erased in this cluster after the export: erase that user in the source too, and export again";
+        return refuse(Code::Conflict, undone);
+    }
+    Ok(())
 }
 
 /// Records that the import of this export changes rows, and returns the generation of its source.
@@ -84,6 +112,7 @@ pub(super) fn lock(
         },
         was_active: import.lock.map_or(*was_active, |it| it.was_active),
     });
+    import.locked_in = generation(shard);
     changes.put(AppImport::key(of.app), &import);
     message_id::adopt(shard, MsgId(cut.highest_id), changes)?;
     if cut.has_expired {
@@ -181,7 +210,9 @@ pub(super) fn mask(
     let mut state: State = erasure::load_state(shard)?;
     for mask in &list.masks {
         if mask.group == 0 {
-            let key = erasure::erased_key(InboxKey(mask.inbox));
+            let inbox = InboxKey(mask.inbox);
+            check_erasure_stays(shard, of, inbox, mask.erased.map_or(0, |it| it.erasure))?;
+            let key = erasure::erased_key(inbox);
             match mask.erased {
                 Some(erased) => changes.put(key, &erased),
                 None => changes.delete(key),
@@ -218,12 +249,15 @@ pub(super) fn unlock(
         Ending::Aborted if old.has_changed => return Err(no_such_import().into()),
         Ending::Aborted => AppImport { lock: None, ..old },
         Ending::Deleted => AppImport::default(),
-        Ending::Complete => AppImport {
-            source: cut.generation,
-            begun: cut.id,
-            finished: cut.id,
-            ..AppImport::default()
-        },
+        Ending::Complete => {
+            check_nothing_lost(shard, of)?;
+            AppImport {
+                source: cut.generation,
+                begun: cut.id,
+                finished: cut.id,
+                ..AppImport::default()
+            }
+        }
     };
     changes.put(AppImport::key(of.app), &new);
     moves.locked.retain(|it| *it != of.app);

@@ -2,24 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_proto::{
-    error::Code,
-    ids::{GroupId, InboxKey},
-};
+use chat_proto::ids::{GroupId, InboxKey, UserId};
 use logstore_types::key::Shape;
 
 use super::Subject;
+use super::import::check_erasure_stays;
 use super::derived::{self, damaged, decode};
 use crate::features::app_move::stages::{self, is_carried};
 use crate::replication::store::{BodyRef, Key, Row};
 use crate::rpc::service::app_move::{Changed, MoveReply};
 use crate::schema::command::app_move::{InboxMask, Opening, Section, Sections, Stage};
+use crate::schema::command::media::MediaFile;
 use crate::schema::rows::app_move::{self, AppImport, Origin};
 use crate::schema::rows::group::{self, Group, GroupHead};
 use crate::schema::rows::keys::{self, Head, Profile, Values as _};
 use crate::schema::rows::moderation::{Reported, deleted_key};
 use crate::schema::rows::{erasure, family};
-use crate::schema::view::{Stepped, View, refuse};
+use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 
 /// A row, with the place of its body in the log.
@@ -41,10 +40,9 @@ pub(super) fn store(
             origins.insert(inbox, open(shard, of, source, inbox, opening, &mut reply)?);
         } else if section.stage() != Stage::Reports && !origins.contains_key(&inbox) {
             let origin = shard.load::<Origin>(&Origin::key(inbox))?;
-            origins.insert(
-                inbox,
-                origin.filter(|it| it.app == of.name).ok_or_else(damaged)?,
-            );
+            let origin = origin.filter(|it| it.app == of.name);
+            check_erasure_stays(shard, of, inbox, origin.as_ref().map_or(0, |it| it.erasure))?;
+            origins.insert(inbox, origin.ok_or_else(damaged)?);
         }
     }
     if !reply.outdated.is_empty() || !reply.masks.is_empty() {
@@ -103,8 +101,9 @@ fn open(
         .iter()
         .map(|it| &it.app)
         .chain(group.iter().map(|it| &it.app));
-    let mask = opening.mask;
+    let (mask, old) = (opening.mask, shard.load::<Origin>(&Origin::key(inbox))?);
     if apps.any(|it| it != of.name)
+        || old.as_ref().is_some_and(|it| it.app != of.name)
         || mask.inbox != inbox.0
         || mask.group != 0 && GroupId(mask.group).key() != inbox
     {
@@ -115,12 +114,8 @@ fn open(
         deleted: shard.load(&deleted_key(GroupId(mask.group)))?,
         ..mask
     };
-    let [erased_here, erasure] = [stored, mask].map(|it| it.erased.map_or(0, |it| it.erasure));
-    if erased_here > erasure.max(of.export) {
-        let undone = "a user was erased in this cluster after the export: erase that user in the source, and export again";
-        return refuse(Code::Conflict, undone);
-    }
-    let old = shard.load::<Origin>(&Origin::key(inbox))?;
+    let erasure = mask.erased.map_or(0, |it| it.erasure);
+    check_erasure_stays(shard, of, inbox, erasure)?;
     let import: AppImport = shard.load(&AppImport::key(of.app))?.unwrap_or_default();
     // A whole export can also take away the events that have expired in the source.
     let may_have_more =
@@ -229,8 +224,16 @@ fn has_shape(key: &Key, row: &Row) -> bool {
 /// Whether a row that names an app or a home names those of its section.
 fn is_own(of: Subject<'_>, section: &Section, key: &Key, row: &Row) -> Stepped<bool> {
     Ok(match key.family {
-        family::PROFILE => decode::<Profile>(row)?.app == of.name,
-        family::GROUP => decode::<Group>(row)?.app == of.name,
+        family::PROFILE => {
+            let it: Profile = decode(row)?;
+            let user = UserId::of(of.name, &String::from_utf8_lossy(&it.name));
+            it.app == of.name && it.user == user.0 && user.key().0 == section.inbox
+        }
+        family::GROUP => {
+            let it: Group = decode(row)?;
+            it.app == of.name && GroupId(it.group).key().0 == section.inbox
+        }
+        family::FILE => UserId(decode::<MediaFile>(row)?.user).key().0 == section.inbox,
         family::FILE_REFERRER => key.number(16) == section.inbox,
         family::REPORT => decode::<Reported>(row)?.id.home().0 == section.inbox,
         _ => true,
