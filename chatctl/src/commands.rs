@@ -136,7 +136,7 @@ pub(crate) enum Command {
     Message(message::Options),
     /// List and resolve the reports of users, through the server API.
     Reports(reports::Options),
-    /// Import history with its original times, from JSON Lines or a Slack export, through the server API.
+    /// Import history with its original times, from JSON Lines or an export of Slack, Stream Chat or Sendbird, through the server API.
     Import(import::Options),
     /// Show and set what an app's users may do, through the server API.
     Permissions(permissions::Options),

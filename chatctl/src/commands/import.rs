@@ -5,13 +5,20 @@
 
 mod existing;
 mod export;
+mod fit;
+mod later;
 mod lines;
 mod markup;
+mod parts;
 mod plan;
 mod record;
 mod requests;
+mod sendbird;
+mod service;
 mod slack;
+mod source;
 mod spool;
+mod stream;
 mod time;
 mod upload;
 
@@ -26,14 +33,14 @@ use crate::{
     output,
     server_api::{self, Api},
 };
-use export::Export;
 use plan::{Counts, Plan};
 use requests::Terms;
 use slack::Accounts;
+use source::Source;
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// A JSON Lines file, `-` for standard input, or a Slack export as a zip file or a folder.
+    /// A JSON Lines file, `-` for standard input, or an export of Slack, Stream Chat or Sendbird as a file, a zip file or a folder.
     path: PathBuf,
     /// Check the input and show what would be imported, without changing anything.
     #[arg(long)]
@@ -46,6 +53,9 @@ pub(crate) struct Options {
         hide_default_value = true
     )]
     id_prefix: String,
+    /// For Stream Chat and Sendbird: whether members could read the messages from before their join. With false, those are left out.
+    #[arg(long, value_name = "BOOL")]
+    earlier_history: Option<bool>,
     #[command(flatten)]
     api: server_api::Options,
 }
@@ -60,15 +70,18 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         output::byte_bar(global.output),
     );
     bar.set_message("checking");
-    let export = Export::open(&options.path)?;
-    let is_slack = export.is_some();
-    match export {
-        Some(mut export) => {
+    let source = Source::open(&options.path, &bar)?;
+    let is_slack = matches!(source, Source::Slack(_));
+    match source {
+        Source::Slack(mut export) => {
             let names = slack::list_names(&mut export)?;
             let accounts = Accounts::fetch(&api, terms, &names, &options.id_prefix).await?;
             slack::read(export, accounts, &mut plan, &bar)?;
         }
-        None => lines::read(&options.path, &mut plan, &bar)?,
+        Source::Files(export) => {
+            source::read_files(export, options.earlier_history, &mut plan, &bar)?
+        }
+        Source::File(text) => source::read_file(text, options.earlier_history, &mut plan)?,
     }
     bar.finish_and_clear();
     if terms.is_complete() {
@@ -87,10 +100,21 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
     if options.dry_run {
         let lines = [format!("would import {counts}"), terms.retention()];
         print(&lines, &summarize(&counts, terms)?);
+        later::check(&api, terms, &spool, &counts).await?;
         return existing::check_places(&api, terms, &spool, &erased).await;
     }
+    later::check(&api, terms, &spool, &counts).await?;
     let bar = output::bar(global.output, counts.messages, "importing");
-    let done = upload::run(&api, terms, is_slack, counts.newest_ms, erased, spool, &bar).await;
+    let done = upload::run(
+        &api,
+        terms,
+        is_slack,
+        counts.as_of_ms(),
+        erased,
+        spool,
+        &bar,
+    )
+    .await;
     bar.finish_and_clear();
     let done = done.map_err(|it| {
         it.hint("run the same command again to resume: no message is stored twice")
@@ -116,3 +140,6 @@ fn summarize(counts: &Counts, terms: Terms) -> Result<Value, Failure> {
     value["retention_bytes"] = terms.retention_bytes.into();
     Ok(value)
 }
+
+#[cfg(test)]
+mod tests;

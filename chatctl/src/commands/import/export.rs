@@ -1,4 +1,4 @@
-//! The JSON files of an export, which is a zip file or a folder.
+//! The files of an export, which is a zip file or a folder.
 
 use std::{
     collections::BTreeMap,
@@ -22,8 +22,10 @@ const CP437: &str = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£�
 pub(super) struct Export {
     path: PathBuf,
     zip: Option<ZipArchive<BufReader<File>>>,
-    /// By its path in the export, the index and the size of each file.
+    /// By its path in the export, the index and the size of each `.json` file.
     pub(super) files: BTreeMap<String, (usize, u64)>,
+    /// The same for the other files.
+    others: BTreeMap<String, (usize, u64)>,
     /// The paths of a folder's files by their index. A name in `files` can have lost bytes that are not UTF-8.
     paths: Vec<PathBuf>,
 }
@@ -32,15 +34,26 @@ fn unreadable(path: &Path, error: impl Display) -> Failure {
     Failure::usage(format!("{}: {error}", path.display()))
 }
 
+/// Whether a file's name has one of these extensions, in any case.
+pub(super) fn has_extension(name: &str, extensions: &[&str]) -> bool {
+    let own = Path::new(name).extension().unwrap_or_default();
+    extensions.iter().any(|it| own.eq_ignore_ascii_case(it))
+}
+
 impl Export {
-    /// Lists the files. It returns `None` if the path is neither a folder nor a zip file.
-    pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
-        let mut export = Self {
-            path: path.to_owned(),
+    fn new(path: PathBuf) -> Self {
+        Self {
+            path,
             zip: None,
             files: BTreeMap::new(),
+            others: BTreeMap::new(),
             paths: Vec::new(),
-        };
+        }
+    }
+
+    /// Lists the files. It returns `None` if the path is neither a folder nor a zip file.
+    pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
+        let mut export = Self::new(path.to_owned());
         let mut magic = [0; 2];
         if path.is_dir() {
             export
@@ -52,17 +65,39 @@ impl Export {
                 .is_ok()
             && magic == *b"PK"
         {
-            export.list_zip().map_err(|it| {
-                unreadable(path, it).hint("if the download was cut short, repeat it")
-            })?;
+            export.list_zip(File::open(path).map_err(|it| unreadable(path, it))?)?;
         } else {
             return Ok(None);
         }
-        // macOS adds files whose names begin with `._`.
-        export.files.retain(|name, _| {
-            name.ends_with(".json") && !name.starts_with("._") && !name.contains("/._")
-        });
         Ok(Some(export))
+    }
+
+    /// Opens a zip file among the files, through a temporary copy.
+    pub(super) fn open_zip(&mut self, name: &str) -> Result<Self, Failure> {
+        let mut inner = Self::new(self.path.join(name));
+        let mut copy = tempfile::tempfile().map_err(|it| unreadable(&inner.path, it))?;
+        io::copy(&mut self.reader(name)?, &mut copy).map_err(|it| unreadable(&inner.path, it))?;
+        inner.list_zip(copy)?;
+        Ok(inner)
+    }
+
+    fn add(&mut self, name: String, index: usize, bytes: u64) {
+        // macOS adds files whose names begin with `._`.
+        if name.starts_with("._") || name.contains("/._") {
+            return;
+        }
+        let files = if name.ends_with(".json") {
+            &mut self.files
+        } else {
+            &mut self.others
+        };
+        files.insert(name, (index, bytes));
+    }
+
+    /// The name and the size of every file.
+    pub(super) fn all_files(&self) -> impl Iterator<Item = (String, u64)> {
+        let files = self.files.iter().chain(&self.others);
+        files.map(|(name, (_, bytes))| (name.clone(), *bytes))
     }
 
     fn list_folder(&mut self, folder: &Path, prefix: &str, depth: usize) -> io::Result<()> {
@@ -73,7 +108,7 @@ impl Export {
                 entry.metadata()?,
             );
             if !found.is_dir() {
-                self.files.insert(name, (self.paths.len(), found.len()));
+                self.add(name, self.paths.len(), found.len());
                 self.paths.push(entry.path());
             } else if depth > 0 {
                 self.list_folder(&entry.path(), &format!("{name}/"), depth - 1)?;
@@ -82,16 +117,18 @@ impl Export {
         Ok(())
     }
 
-    fn list_zip(&mut self) -> zip::result::ZipResult<()> {
-        let zip = self
-            .zip
-            .insert(ZipArchive::new(BufReader::new(File::open(&self.path)?))?);
+    fn list_zip(&mut self, file: File) -> Result<(), Failure> {
+        let path = self.path.clone();
+        let broken =
+            |error| unreadable(&path, error).hint("if the download was cut short, repeat it");
+        let mut zip = ZipArchive::new(BufReader::new(file)).map_err(broken)?;
         for index in 0..zip.len() {
-            let file = zip.by_index_raw(index)?;
+            let file = zip.by_index_raw(index).map_err(broken)?;
             // Many tools write UTF-8 without saying so, and some on Windows write backslashes.
             let name = String::from_utf8_lossy(file.name_raw()).replace('\\', "/");
-            self.files.insert(name, (index, file.size()));
+            self.add(name, index, file.size());
         }
+        self.zip = Some(zip);
         Ok(())
     }
 
@@ -100,14 +137,19 @@ impl Export {
         self.path.join(name).display().to_string()
     }
 
-    /// The text of one of the files, and the number of broken characters that were replaced in it.
-    pub(super) fn text(&mut self, name: &str) -> Result<(String, usize), Failure> {
+    /// The bytes of one of the files.
+    pub(super) fn reader(&mut self, name: &str) -> Result<Box<dyn Read + '_>, Failure> {
         let path = self.path.join(name);
-        let index = self.files[name].0;
-        let file: Box<dyn Read> = match &mut self.zip {
+        let index = self.files.get(name).unwrap_or_else(|| &self.others[name]).0;
+        Ok(match &mut self.zip {
             Some(zip) => Box::new(zip.by_index(index).map_err(|it| unreadable(&path, it))?),
             None => Box::new(File::open(&self.paths[index]).map_err(|it| unreadable(&path, it))?),
-        };
+        })
+    }
+
+    /// The text of one of the files, and the number of broken characters that were replaced in it.
+    pub(super) fn text(&mut self, name: &str) -> Result<(String, usize), Failure> {
+        let (path, file) = (self.path.join(name), self.reader(name)?);
         let mut bytes = Vec::new();
         if file
             .take(MAX_FILE_BYTES + 1)
@@ -167,7 +209,7 @@ fn escape_controls(json: String) -> String {
 }
 
 /// Replaces and counts the escapes that are half a character, as in a text that was cut within an emoji.
-fn replace_lone_surrogates(json: &mut String) -> usize {
+pub(super) fn replace_lone_surrogates(json: &mut String) -> usize {
     let unit = |json: &str, at: usize| {
         u16::from_str_radix(json.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok()
     };

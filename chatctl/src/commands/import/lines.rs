@@ -1,13 +1,6 @@
-//! Reads records from JSON Lines, in UTF-8 or, after a byte order mark, in UTF-16.
+//! Reads records from JSON Lines.
 
-use std::{
-    fs::File,
-    io::{self, BufRead as _, BufReader, Read},
-    path::Path,
-};
-
-use encoding_rs_io::DecodeReaderBytesBuilder;
-use indicatif::ProgressBar;
+use std::io::{self, BufRead as _, BufReader, Read};
 
 use super::{
     plan::Plan,
@@ -18,25 +11,12 @@ use crate::failure::Failure;
 /// The longest line. It holds a channel with the most members, who have the longest names.
 const MAX_LINE_BYTES: u64 = 16 << 20;
 
-pub(super) fn read(path: &Path, plan: &mut Plan<'_>, bar: &ProgressBar) -> Result<(), Failure> {
-    let unreadable = |error: io::Error| Failure::usage(format!("{}: {error}", path.display()));
-    let input: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin())
-    } else {
-        let file = File::open(path).map_err(unreadable)?;
-        bar.set_length(file.metadata().map_err(unreadable)?.len());
-        Box::new(bar.wrap_read(file))
-    };
-    let mut input = BufReader::with_capacity(
-        64 << 10,
-        DecodeReaderBytesBuilder::new()
-            .utf8_passthru(true)
-            .strip_bom(true)
-            .build(input),
-    );
+pub(super) fn read(input: impl Read, file: String, plan: &mut Plan<'_>) -> Result<(), Failure> {
+    let unreadable = |error: io::Error| Failure::usage(format!("{file}: {error}"));
+    let mut input = BufReader::with_capacity(64 << 10, input);
     let (mut place, mut line) = (
         Place {
-            file: path.display().to_string(),
+            file: file.clone(),
             line: 0,
         },
         Vec::new(),

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
-    record::{Group, Message, Name, Place, Read, Record, User},
+    record::{Ban, Group, Message, Name, Place, Read, Record, User},
     requests::{self, BATCH, BATCH_BYTES, Terms},
     spool::{Cursor, Spool},
     time::Time,
@@ -36,6 +36,10 @@ pub(super) const PARENTS: &str = "p";
 pub(super) const READS: &str = "r";
 /// The groups that the server has refused, by conversation.
 pub(super) const REFUSED: &str = "x";
+/// The messages of Stream Chat or Sendbird that wait for their channels, by id.
+pub(super) const STAGED: &str = "s";
+/// The reactions that wait for those messages, by message, emoji and user.
+pub(super) const STAGED_REACTIONS: &str = "e";
 /// The parts that the server validates, by position in the input.
 const PARTS: &str = "c";
 /// The pinned messages of each conversation.
@@ -61,7 +65,13 @@ pub(super) struct Counts {
     pub(super) skipped: u64,
     oldest_ms: Option<u64>,
     pub(super) newest_ms: Option<u64>,
+    /// The time of the source's newest message, which can be one that is left out.
+    #[serde(skip)]
+    pub(super) latest_ms: Option<u64>,
     pins: u64,
+    bans: u64,
+    /// Files to which the messages only link.
+    pub(super) remote_files: u64,
     /// Public channels that are not open, because some users of the source could not join them.
     pub(super) closed_channels: u64,
     /// What else the source has and the import lacks, by its kind.
@@ -69,6 +79,11 @@ pub(super) struct Counts {
 }
 
 impl Counts {
+    /// The time of the newest message, which stands for that of the export.
+    pub(super) fn as_of_ms(&self) -> Option<u64> {
+        self.newest_ms.max(self.latest_ms)
+    }
+
     pub(super) fn leave_out(&mut self, kind: &'static str, count: usize) {
         if count > 0 {
             let total = self.left_out.entry(kind).or_default();
@@ -114,6 +129,16 @@ impl fmt::Display for Counts {
         }
         if self.pins > 0 {
             write!(f, "; {} messages are pinned", self.pins)?;
+        }
+        if self.bans > 0 {
+            write!(f, "; {} users are banned", self.bans)?;
+        }
+        if self.remote_files > 0 {
+            write!(
+                f,
+                "; {} files are still at the old service",
+                self.remote_files
+            )?;
         }
         if self.closed_channels > 0 {
             write!(
@@ -164,10 +189,10 @@ impl Read {
 
 /// The records that have been read so far.
 pub(super) struct Plan<'a> {
-    spool: Spool<'a>,
+    pub(super) spool: Spool<'a>,
     pub(super) terms: Terms,
     pub(super) counts: Counts,
-    /// The users who have written, received, pinned or reacted to a message.
+    /// The users who have written, received, pinned or reacted to a message, or are banned.
     pub(super) names: BTreeSet<Name>,
     id_prefix: String,
     pub(super) now: Time,
@@ -363,9 +388,26 @@ impl<'a> Plan<'a> {
         self.spool.put(&key, &(place, part)).map(drop)
     }
 
-    /// Notes a user whom the source has deactivated.
-    pub(super) fn ban(&mut self, user: &Name) -> Result<(), Failure> {
-        self.spool.put(&format!("{BANS}{}", user.0), user).map(drop)
+    /// Notes a user whom the source has deactivated, for good or until a time.
+    pub(super) fn ban(
+        &mut self,
+        user: &Name,
+        reason: &str,
+        until: Option<Time>,
+    ) -> Result<(), Failure> {
+        let ban = Ban {
+            user: user.clone(),
+            reason: reason.to_owned(),
+            duration_seconds: until.and_then(|it| {
+                it.0.saturating_sub(self.now.0)
+                    .div_ceil(1_000_000)
+                    .try_into()
+                    .ok()
+            }),
+        };
+        self.names.insert(user.clone());
+        self.counts.bans += u64::from(self.spool.put(&format!("{BANS}{}", user.0), &ban)?);
+        Ok(())
     }
 
     /// Lets the server validate the records, and names those that it would refuse.

@@ -33,10 +33,19 @@ impl<'de> Deserialize<'de> for Name {
 }
 
 /// Reads null as an empty list or as false.
-fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+pub(super) fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     from: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+/// Reads null as true.
+fn or_true<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or(true))
+}
+
+const fn yes() -> bool {
+    true
 }
 
 fn custom<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
@@ -65,8 +74,8 @@ pub(super) struct Group {
     /// An existing group with the same `time` and a member in common is the same group, whoever has created it.
     #[serde(default, deserialize_with = "or_default")]
     pub(super) match_time: bool,
-    /// An existing group follows this record, and does not only gain its members.
-    #[serde(default, deserialize_with = "or_default")]
+    /// An existing group follows this record. With false, it only gains the record's members.
+    #[serde(default = "yes", deserialize_with = "or_true")]
     pub(super) replace: bool,
     #[serde(default, deserialize_with = "or_default")]
     pub(super) members: Vec<Name>,
@@ -122,6 +131,14 @@ pub(super) struct Read {
     pub(super) with: Option<Name>,
     pub(super) group: Option<Name>,
     pub(super) time: Time,
+}
+
+/// A user who cannot sign in at the source.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Ban {
+    pub(super) user: Name,
+    pub(super) reason: String,
+    pub(super) duration_seconds: Option<u32>,
 }
 
 /// Where a record is in the input.

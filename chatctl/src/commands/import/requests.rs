@@ -14,7 +14,7 @@ pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// How often a request that makes no progress is repeated, once a second. Waiting for a rate limit does not count.
 pub(super) const RETRIES: usize = 30;
 /// The messages of one conversation that fit into a millisecond.
-const ORDINALS: u16 = 512;
+pub(super) const ORDINALS: u16 = 512;
 
 /// The cluster's answer to `GET /import`.
 #[derive(Clone, Copy, Deserialize)]

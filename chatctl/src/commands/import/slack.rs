@@ -13,6 +13,7 @@ use unicode_normalization::UnicodeNormalization as _;
 
 use super::{
     export::{self, Export},
+    fit::{self, label},
     markup,
     plan::{Counts, EARLIEST, Plan},
     record::{Message, Name, Place, Reaction, Record, cause},
@@ -42,8 +43,6 @@ const MESSAGE_SUBTYPES: [&str; 7] = [
 const MAX_NAMED: usize = 20;
 /// The largest file that is tested for being blank or `null`.
 const MAX_EMPTY_BYTES: u64 = 64;
-/// The end of a text that is longer than the server takes.
-const CUT: &str = " [shortened]";
 /// What a mention shows in place of an erased name.
 const ERASED: &str = "[erased]";
 /// The log of installed apps, which every export has and which holds no message.
@@ -80,10 +79,6 @@ fn text<'a>(value: &'a Value, pointers: &[&str]) -> Option<&'a str> {
         .find_map(|it| value.pointer(it)?.as_str().filter(|it| !it.is_empty()))
 }
 
-fn label(text: &str, bytes: usize) -> String {
-    text[..text.floor_char_boundary(bytes)].replace(char::is_control, " ")
-}
-
 /// The folders that hold the lists of conversations.
 fn find_roots(export: &Export) -> BTreeSet<String> {
     // An export that was packed again has a folder around it, and one of Enterprise Grid has one for each workspace.
@@ -97,6 +92,15 @@ fn find_roots(export: &Export) -> BTreeSet<String> {
         .filter(|it| !it.contains("__uploads/") && !it.ends_with("/attachments/"))
         .map(String::from)
         .collect()
+}
+
+/// The files that have the name of a list of conversations. An export without any is not from Slack.
+pub(super) fn find_lists(export: &Export) -> Vec<String> {
+    let roots = find_roots(export);
+    let names = roots
+        .iter()
+        .flat_map(|root| LISTS.map(|list| format!("{root}{list}")));
+    names.filter(|it| export.files.contains_key(it)).collect()
 }
 
 /// Every name that the import can give to a listed user or a member. [`read`] names what is malformed.
@@ -130,13 +134,6 @@ pub(super) fn read(
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let roots = find_roots(&export);
-    if roots.is_empty() {
-        let other = format!(
-            "{} is not a Slack export: it has no {PUBLIC}",
-            export.display("")
-        );
-        return Err(Failure::usage(other).hint("for JSON Lines, name the file"));
-    }
     bar.set_length(export.files.values().map(|it| it.1).sum());
     let mut directory = Directory::new(accounts);
     read_users(&mut export, &roots, &mut directory, plan)?;
@@ -200,7 +197,7 @@ fn read_users(
                 if user["deleted"] != true {
                     active.insert(account.name.clone());
                 } else if !active.contains(&account.name) && directory.is_new(&account.name) {
-                    plan.ban(&account.name)?;
+                    plan.ban(&account.name, "deactivated in Slack", None)?;
                 }
                 plan.add(&place, Record::User(account))?;
             }
@@ -442,14 +439,7 @@ fn message(
         }
     };
     // The limit includes the text's tag and length.
-    let most = terms.content_bytes.saturating_sub(4);
-    if body.len() > most {
-        counts.leave_out("ends of long texts", 1);
-        body.replace_range(
-            body.floor_char_boundary(most.saturating_sub(CUT.len()))..,
-            CUT,
-        );
-    }
+    fit::shorten(&mut body, terms.content_bytes.saturating_sub(4), counts);
     let may_act = |it: &Name| to.as_ref().is_none_or(|to| it == to || *it == from);
     let reactions = read_reactions(users, entry, may_act, counts);
     let listed = text(entry, &["/ts"]).and_then(|ts| target.pins.remove(ts));

@@ -84,15 +84,15 @@ impl Spool<'_> {
 
 /// Reads the values whose keys have a prefix, in their order. The spool can be written meanwhile.
 pub(super) struct Cursor<T> {
-    prefix: &'static str,
+    prefix: String,
     from: String,
     ahead: VecDeque<T>,
 }
 
 impl<T: DeserializeOwned> Cursor<T> {
-    pub(super) fn new(prefix: &'static str) -> Self {
+    pub(super) fn new(prefix: &str) -> Self {
         Self {
-            prefix,
+            prefix: prefix.to_owned(),
             from: prefix.to_owned(),
             ahead: VecDeque::new(),
         }
@@ -103,7 +103,7 @@ impl<T: DeserializeOwned> Cursor<T> {
             let (from, mut bytes) = (self.from.clone(), 0);
             for entry in spool.0.range(&*from..).map_err(failed)? {
                 let (key, value) = entry.map_err(failed)?;
-                if bytes >= AHEAD_BYTES || !key.value().starts_with(self.prefix) {
+                if bytes >= AHEAD_BYTES || !key.value().starts_with(&self.prefix) {
                     break;
                 }
                 bytes += value.value().len();

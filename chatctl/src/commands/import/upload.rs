@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{
     existing,
     plan::{self, BANS, GROUPS, MAX_REACTIONS, MESSAGES, PARENTS, READS, REFUSED, USERS},
-    record::{Group, Message, Name, Place, Read, User},
+    record::{Ban, Group, Message, Name, Place, Read, User},
     requests::{
         BATCH, BATCH_BYTES, RETRIES, Terms, call, group_request, key_of_message, next_stamp, post,
     },
@@ -75,7 +75,7 @@ impl fmt::Display for Done {
         if self.groups_with_more_access > 0 {
             write!(
                 f,
-                "; {} groups keep more access than their records give, because those lack `replace`",
+                "; {} groups keep more access than their records give, because those set `replace` to false",
                 self.groups_with_more_access
             )?;
         }
@@ -138,12 +138,14 @@ pub(super) async fn run(
         done: Done::default(),
         batch: Batch::default(),
     };
-    // The bans come first, because a resumed import bans no account that exists.
-    let mut bans = Cursor::<Name>::new(BANS);
-    while let Some(Name(user)) = bans.next(&spool)? {
-        let path = format!("/users/{}/sanctions/ban", encode(&user));
-        let ban = json!({"reason": "deactivated in Slack"});
-        call(api, "PUT", &path, Some(ban)).await?;
+    // The bans come first, because a resumed Slack import bans no account that exists.
+    let mut bans = Cursor::<Ban>::new(BANS);
+    while let Some(ban) = bans.next(&spool)? {
+        if !upload.erased.contains(&ban.user) {
+            let path = format!("/users/{}/sanctions/ban", encode(&ban.user.0));
+            let body = json!({"reason": ban.reason, "duration_seconds": ban.duration_seconds});
+            call(api, "PUT", &path, Some(body)).await?;
+        }
     }
     let mut users = Cursor::<(Place, User)>::new(USERS);
     while let Some((place, user)) = users.next(&spool)? {
@@ -516,7 +518,7 @@ impl Upload<'_> {
     }
 }
 
-/// Creates or updates a group. Returns whether a record without `replace` has left it with further readers.
+/// Creates or updates a group. Returns whether a record with `"replace": false` has left it with further readers.
 async fn create(
     api: &Api,
     group: &Group,

@@ -1,5 +1,7 @@
 //! Tests `chatctl import` with JSON Lines, and its page of the manual.
 
+mod later;
+mod services;
 mod slack;
 
 use std::{fs, path::Path};

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use chat_wire::limits::{AVATAR_URL_BYTES, DISPLAY_NAME_BYTES, NAME_BYTES};
+use chat_wire::limits::{DISPLAY_NAME_BYTES, NAME_BYTES};
 use serde_json::{Value, json};
 
 use super::{Accounts, DIRECT, PRIVATE, PUBLIC, each, label, text};
 use crate::{
     commands::import::{
+        fit,
         plan::{Counts, MAX_ADMINS, Plan},
         record::{Group, Name, User},
         time::Time,
@@ -167,12 +168,7 @@ impl Directory {
             .entry(root.to_owned())
             .or_default()
             .insert(name.clone(), rank);
-        let mut avatar = text(user, &["/profile/image_192", "/profile/image_72"]);
-        let invalid = avatar.take_if(|it| {
-            let is_web = it.starts_with("https://") || it.starts_with("http://");
-            !is_web || it.len() > AVATAR_URL_BYTES || it.contains(char::is_control)
-        });
-        counts.leave_out("avatars", usize::from(invalid.is_some()));
+        let avatar = text(user, &["/profile/image_192", "/profile/image_72"]);
         let shown = text(
             user,
             &["/profile/display_name", "/profile/real_name", "/real_name"],
@@ -181,7 +177,7 @@ impl Directory {
             custom: self.accounts.build_custom(&name, id),
             name,
             display_name: shown.map(|it| label(it, DISPLAY_NAME_BYTES)),
-            avatar_url: avatar.map(String::from),
+            avatar_url: fit::avatar(avatar, counts),
         })
     }
 

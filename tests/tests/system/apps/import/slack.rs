@@ -169,7 +169,8 @@ fn a_later_export_takes_access_away_or_is_refused() -> Result<()> {
 
     let older = &folder.path().join("older");
     write_room(older, json!({"members": ["U1", "U2", "U3"]}), &json!([old]))?;
-    exits(import(&node, &api, older, &[])?, 0, &["stored 0 messages"])?;
+    let said = ["later than the whole input", "nothing was imported"];
+    exits(import(&node, &api, older, &[])?, 1, &said)?;
     assert_eq!(roles(), json!([["bob", "owner"], ["cid", "member"]]));
     assert_eq!(api.get("/groups/external:C1")["permissions"]["open"], false);
 
@@ -260,7 +261,7 @@ fn a_later_export_finds_a_channel_whose_first_owner_was_not_its_creator() -> Res
     }
     let other = json!([{"id": "C1", "name": "room", "created": 1_550_000_001, "members": ["U2"]}]);
     fs::write(path.join("channels.json"), other.to_string())?;
-    exits(import(&node, &api, path, &[])?, 1, &["another owner"])?;
+    exits(import(&node, &api, path, &[])?, 1, &["at another time"])?;
     Ok(())
 }
 
