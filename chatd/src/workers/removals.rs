@@ -102,7 +102,7 @@ pub(crate) async fn repeat(caller: &Caller, mut records: Vec<Removal>) -> Vec<St
 async fn importing_apps(caller: &Caller, is_needed: bool) -> BTreeSet<u64> {
     let mut apps = BTreeSet::new();
     let asks = is_needed && caller.check_feature(Feature::AppMoves).is_ok();
-    for shard in caller.map().data_shards().filter(|_| asks) {
+    for shard in caller.map().shards().filter(|_| asks) {
         let read = Call::Read(Query::Move { app: 0, export: 0 });
         loop {
             match caller.call(shard, read.clone()).await {
@@ -116,16 +116,26 @@ async fn importing_apps(caller: &Caller, is_needed: bool) -> BTreeSet<u64> {
 }
 
 /// Returns the description of a failure.
-async fn until_repeated(caller: &Caller, removal: &Removal, owners: &[u64], importing: &BTreeSet<u64>) -> Option<String> {
+async fn until_repeated(
+    caller: &Caller,
+    removal: &Removal,
+    owners: &[u64],
+    importing: &BTreeSet<u64>,
+) -> Option<String> {
     let subject = match &removal.subject {
         // The address of a file is a secret.
         Subject::File { user, id, .. } => format!("File {{ user: {user}, id: {id} }}"),
         subject => format!("{subject:?}"),
     };
     let (app, mut attempts) = (&removal.app, 0);
-    let is_setting = matches!(removal.subject, Subject::App | Subject::Webhook(_) | Subject::WebhookUrl { .. });
+    let is_setting = matches!(
+        removal.subject,
+        Subject::App | Subject::Webhook(_) | Subject::WebhookUrl { .. }
+    );
     if !is_setting && importing.contains(&Subscription::hash_of(app)) {
-        return Some(format!("{subject} in the app \"{app}\": the backup was taken during the app's import"));
+        return Some(format!(
+            "{subject} in the app \"{app}\": the backup was taken during the app's import"
+        ));
     }
     loop {
         let refusal = Box::pin(repeat_one(caller, removal, owners)).await.err()?;

@@ -1,17 +1,12 @@
-//! Reads records from JSON Lines, in UTF-8 or, after a byte order mark, in UTF-16.
+//! Reads records from JSON Lines.
 
-use std::{
-    fs::File,
-    io::{self, BufRead as _, BufReader, Read},
-    path::Path,
-};
+use std::io::{self, BufRead as _, BufReader, Read};
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
-use indicatif::ProgressBar;
+use serde_json::Value;
 
 use super::{
     plan::Plan,
-    record::{Place, cause},
+    record::{Place, Record, cause},
 };
 use crate::commands::app_move::file::is_for_nodes;
 use crate::failure::Failure;
@@ -20,29 +15,16 @@ use crate::failure::Failure;
 const MAX_LINE_BYTES: u64 = 16 << 20;
 
 pub(super) fn read(
-    path: &Path,
+    input: impl Read,
+    file: String,
     is_export: bool,
     plan: &mut Plan<'_>,
-    bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    let unreadable = |error: io::Error| Failure::usage(format!("{}: {error}", path.display()));
-    let input: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin())
-    } else {
-        let file = File::open(path).map_err(unreadable)?;
-        bar.set_length(file.metadata().map_err(unreadable)?.len());
-        Box::new(bar.wrap_read(file))
-    };
-    let mut input = BufReader::with_capacity(
-        64 << 10,
-        DecodeReaderBytesBuilder::new()
-            .utf8_passthru(true)
-            .strip_bom(true)
-            .build(input),
-    );
+    let unreadable = |error: io::Error| Failure::usage(format!("{file}: {error}"));
+    let mut input = BufReader::with_capacity(64 << 10, input);
     let (mut place, mut line) = (
         Place {
-            file: path.display().to_string(),
+            file: file.clone(),
             line: 0,
         },
         Vec::new(),
@@ -89,6 +71,12 @@ pub(super) fn read(
                     .hint("unpack it to a file, and name that"));
             }
             Some(_) => match serde_json::from_slice(text) {
+                Ok(Record::Group(mut group)) if group.members.is_empty() => {
+                    // A record that only introduces its messages says nothing about the members.
+                    let fields: Value = serde_json::from_slice(text).unwrap_or_default();
+                    group.replace &= !(fields["members"].is_null() && fields["replace"].is_null());
+                    plan.add(&place, Record::Group(group))?;
+                }
                 Ok(record) => plan.add(&place, record)?,
                 Err(error) => plan.malformed(&place, &cause(&error))?,
             },
