@@ -64,32 +64,25 @@ pub(crate) struct Options {
 }
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
-    let exported = app_move::file::read_header(&options.path)?;
-    let is_whole = exported
-        .as_ref()
-        .is_some_and(|it| moved::is_of(it, options.api.app()));
-    let api = Api::new(global, options.api, "");
-    match &exported {
-        Some(_) if is_whole && !options.id_prefix.is_empty() => {
-            return Err(Failure::usage(
-                "an app keeps its ids when it moves: leave out --id-prefix",
-            ));
-        }
-        Some(header) if is_whole => {
-            return moved::run(
-                global,
-                &api,
-                (&options.path, header),
-                options.consent,
-                options.dry_run,
-            )
-            .await;
-        }
-        Some(header) => {
-            moved::check_records(&options.path, header, options.consent, options.dry_run)?
-        }
-        None => {}
+    let (path, consent, dry_run) = (&options.path, options.consent, options.dry_run);
+    let Some(header) = app_move::file::read_header(path)? else {
+        return import_records(global, options, false).await;
+    };
+    if !moved::is_of(&header, options.api.app()) {
+        moved::check_records(path, &header, consent, dry_run)?;
+        return import_records(global, options, true).await;
     }
+    if !options.id_prefix.is_empty() {
+        let kept = "an app keeps its ids when it moves: leave out --id-prefix";
+        return Err(Failure::usage(kept));
+    }
+    let api = Api::new(global, options.api, "");
+    moved::run(global, &api, (path, &header), consent, dry_run).await
+}
+
+/// Imports history. With `is_export`, the input is a file of `chatctl export`, of which only the records count.
+async fn import_records(global: &Global, options: Options, is_export: bool) -> Result<(), Failure> {
+    let api = Api::new(global, options.api, "");
     let terms: Terms = serde_json::from_value(api.call("GET", "/import", None).await?)
         .map_err(|_| Failure::new(FAILED, "this is not the server API: check --api"))?;
     let file = spool::File::create()?;
@@ -109,9 +102,7 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         Source::Files(export) => {
             source::read_files(export, options.earlier_history, &mut plan, &bar)?
         }
-        Source::File(text) if exported.is_some() => {
-            lines::read(text.input, text.name, true, &mut plan)?
-        }
+        Source::File(text) if is_export => lines::read(text.input, text.name, true, &mut plan)?,
         Source::File(text) => source::read_file(text, options.earlier_history, &mut plan)?,
     }
     bar.finish_and_clear();

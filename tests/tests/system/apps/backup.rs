@@ -9,6 +9,7 @@ mod encryption;
 mod erasures;
 mod fixture;
 mod frequent;
+mod imports;
 mod integrity;
 mod left_behind;
 mod load;

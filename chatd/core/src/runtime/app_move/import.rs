@@ -65,7 +65,8 @@ impl<C: Service> Move<C> {
                 && it.import.has_changed
                 && it.import.locked_in == it.generation
         };
-        Ok(locked.iter().any(awaits_unlock) && open.iter().any(|it| it.import.finished == self.export))
+        Ok(locked.iter().any(awaits_unlock)
+            && open.iter().any(|it| it.import.finished == self.export))
     }
 
     /// What the shards know of the app's imports. It counts as locked until the last shard is unlocked.

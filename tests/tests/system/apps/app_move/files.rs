@@ -1,5 +1,7 @@
 //! Tests that uploaded files move with their contents.
 
+use chat_tests::node::workspace;
+
 use super::*;
 
 /// Sends a file of this size to Bob, and returns its URL and its contents.
@@ -106,4 +108,29 @@ fn files_that_cannot_move_stop_the_import_until_they_are_accepted() {
     assert_eq!(new.list("/users"), json!([]));
     new.chatctl(&["import", path, "--accept-losses"]);
     assert_eq!(download(&new, &kept.0), Some(kept.1));
+}
+
+/// The fixture never changes. Its group has a message from before Cat joined and an edited one, and Ann has sent Bob a file.
+#[test]
+fn an_export_of_format_7_imports_whole() {
+    let (new, path) = (
+        Side::start(&[]),
+        workspace().join("tests/fixtures/exports/format-7.jsonl"),
+    );
+    new.chatctl(&["import", path.to_str().unwrap()]);
+    let texts = |user: &str| {
+        let all = new.list(&format!(
+            "/users/{user}/conversations/external:team/messages"
+        ));
+        let all = all.as_array().unwrap().iter();
+        json!(Vec::from_iter(
+            all.filter_map(|it| it["content"]["text"].as_str())
+        ))
+    };
+    assert_eq!(texts("ann"), json!(["Grüße, Cat", "before Cat"]));
+    assert_eq!(texts("cat"), json!(["Grüße, Cat"]));
+    assert!(User::connect(&new.node, "mal", 1).id.is_null());
+    let sent = new.list("/users/bob/conversations/user:ann/messages");
+    let contents = download(&new, text(&sent[0]["content"]["media"]["url"]));
+    assert_eq!(contents.unwrap(), b"the contents");
 }

@@ -46,7 +46,8 @@ fn generation(shard: &View<'_>) -> u32 {
 /// Refuses to go on with an import whose confirmed steps a restore or a loss of data may have taken.
 pub(super) fn check_nothing_lost(shard: &View<'_>, of: Subject<'_>) -> Stepped<()> {
     if load(shard, of)?.locked_in != generation(shard) {
-        let lost = "this cluster was restored or has lost data during the import, which must begin again";
+        let lost =
+            "this cluster was restored or has lost data during the import, which must begin again";
         return refuse(Code::Conflict, lost);
     }
     Ok(())

@@ -6,8 +6,8 @@ use chat_proto::ids::{GroupId, InboxKey, UserId};
 use logstore_types::key::Shape;
 
 use super::Subject;
-use super::import::check_erasure_stays;
 use super::derived::{self, damaged, decode};
+use super::import::check_erasure_stays;
 use crate::features::app_move::stages::{self, is_carried};
 use crate::replication::store::{BodyRef, Key, Row};
 use crate::rpc::service::app_move::{Changed, MoveReply};
