@@ -20,6 +20,9 @@ pub(crate) struct Arguments {
     /// Runs the model test, which mixes all features and checks who sees what.
     #[arg(long)]
     model: bool,
+    /// Runs the model test with a move of its apps to a second cluster.
+    #[arg(long = "move", conflicts_with_all = ["model", "plant"])]
+    moves: bool,
     /// Prints the seed's run as a sequence diagram.
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -49,6 +52,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         ("SEED", number(arguments.seed)),
         ("PLANT", arguments.plant.clone()),
         ("MODEL", arguments.model.then(String::new)),
+        ("MOVE", arguments.moves.then(String::new)),
         ("TRACE", arguments.trace.then(String::new)),
         ("TWICE", arguments.twice.then(String::new)),
         ("RECORD", arguments.record.then(String::new)),

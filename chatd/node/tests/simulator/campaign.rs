@@ -38,9 +38,16 @@ fn range(from: u64, count: u64) -> Range<u64> {
     from..from + number("SEEDS").unwrap_or(count)
 }
 
-/// The run of a seed, or with `--model` that of the model test and its steps.
+/// The flag that selects the model test, or its run with a move.
+fn model_flag() -> Option<&'static str> {
+    let model = argument("MODEL").map(|_| "model");
+    argument("MOVE").map(|_| "move").or(model)
+}
+
+/// The run of a seed, or with `--model` or `--move` that of the model test and its steps.
 fn run(seed: u64, bug: Option<Bug>) -> (Run, model::Log) {
-    match argument("MODEL") {
+    match model_flag() {
+        Some("move") => model::moving::run(seed, bug),
         Some(_) => model::run(seed, bug),
         None => (Run::of(seed, bug), Vec::new()),
     }
@@ -90,8 +97,8 @@ fn step(journal: &Path, seeds: Range<u64>, goes_on: impl Fn(&u64) -> bool + Send
 )]
 fn seeds() {
     let (seeds, began) = (range(0, 2 * LONG_FAULTS), Instant::now());
-    let is_model = argument("MODEL").is_some();
-    let name = format!("{}{seeds:?}", if is_model { "model-" } else { "" });
+    let flag = model_flag();
+    let name = flag.map(|it| format!("{it}-")).unwrap_or_default() + &format!("{seeds:?}");
     let (journal, count) = (journal(&name), seeds.end - seeds.start);
     println!(
         "seeds {seeds:?}, noted in {} until all have run",
@@ -109,14 +116,14 @@ fn seeds() {
     assert!(
         runs.iter().all(Run::is_ok),
         "look at one with `cargo xtask sim{} --seed N --trace`",
-        if is_model { " --model" } else { "" }
+        flag.map(|it| format!(" --{it}")).unwrap_or_default()
     );
     let mut never = summary.happened().never();
     if seeds.start >= FIRST_DOUBLING_SEED {
         never.extend(summary.happened().never_in_doublings());
     }
     assert!(
-        is_model || count < LONG_FAULTS || never.is_empty(),
+        flag.is_some() || count < LONG_FAULTS || never.is_empty(),
         "never happened: {never:?}"
     );
 }
@@ -126,7 +133,7 @@ fn seeds() {
 fn one() {
     let seed = number("SEED").unwrap();
     let bug = argument("PLANT").map(|name| Planted::named(&name).bug);
-    let scenario = match argument("MODEL") {
+    let scenario = match model_flag() {
         Some(_) => model::scenario(seed),
         None => Scenario::of(seed),
     };

@@ -29,6 +29,11 @@ pub(crate) const LONG_MODEL: &[u64] = &[
     2226, 2318, 2379, 8309, 1_000_009,
 ];
 
+/// The seeds in which the model test's apps move to another cluster.
+pub(crate) const MOVE: &[u64] = &[2000];
+/// A long run adds these.
+pub(crate) const LONG_MOVE: std::ops::Range<u64> = 0..10;
+
 /// The seeds of every run, and in a long run also the others.
 pub(crate) fn of_this_run(always: &[u64], long: impl Iterator<Item = u64>) -> BTreeSet<u64> {
     let is_long = std::env::var_os("CHAT_TESTS_LONG").is_some();

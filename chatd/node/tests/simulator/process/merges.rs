@@ -20,8 +20,6 @@ pub(super) struct Before {
     postings: Vec<(u64, u64)>,
 }
 
-/// The family of the rows of erased users.
-const ERASED: u8 = 139;
 /// The sub-key of the purge state in the family of the settings.
 const PURGE_STATE: u8 = 0x28;
 
@@ -43,8 +41,10 @@ impl RowSource for Source<'_> {
     }
 }
 
+/// Whether a user is erased, or an import has discarded an inbox.
 fn has_erasures(rows: &[(Key, Row)]) -> bool {
-    rows.iter().any(|(key, _)| key.family == ERASED)
+    let families = [family::ERASED_USER, family::INBOX_FLOOR];
+    rows.iter().any(|(key, _)| families.contains(&key.family))
 }
 
 /// Whether the shard has joined a purge round, whose rewrites also remove deleted and replaced texts.

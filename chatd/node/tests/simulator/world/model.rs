@@ -29,7 +29,9 @@ use crate::{
 
 mod cases;
 mod facts;
+mod inbox;
 mod lookups;
+pub(crate) mod moving;
 mod queues;
 mod reads;
 mod reference;
@@ -75,6 +77,10 @@ struct Play<'a> {
     plan: VecDeque<(Who, steps::plans::Act, usize)>,
     /// The log index of each data shard before each step.
     positions: BTreeMap<usize, BTreeMap<ShardId, u64>>,
+    /// How the apps have come to this cluster, if they began in another.
+    arrival: Option<moving::Arrival>,
+    /// Whether an export holds a cut. A purge round waits for its end.
+    is_exporting: bool,
     /// The erasure that is at the stage `hidden`.
     erasure: Option<(Who, Erasure)>,
     /// Every file that was uploaded, with its owner and the marker in its name.
@@ -203,7 +209,12 @@ impl Play<'_> {
         }
     }
 
-    fn play(&mut self) {
+    fn take_named(&mut self, name: &str) {
+        self.take(steps::ALL.iter().find(|it| it.name == name).unwrap());
+    }
+
+    /// Creates the apps, and takes steps until the cluster is finalized.
+    fn open(&mut self) {
         let cluster = self.cluster;
         cluster.run(FAULTS_PER_STEP_MS, self.begin());
         // The data that a released level stores must get the same protection after the upgrade.
@@ -217,15 +228,24 @@ impl Play<'_> {
             // The desks read their inboxes again. After an expiry they would get GAP instead.
             cluster.run(FAULTS_PER_STEP_MS, self.read_everything());
         }
-        let doublings = cluster.world().scenario.doublings as usize;
+    }
+
+    fn play(&mut self) {
+        self.open();
+        let doublings = self.cluster.world().scenario.doublings as usize;
         self.take_with_doublings(doublings);
         self.take_until(STEPS);
-        for name in ["finish an erasure", "purge"] {
-            self.take(steps::ALL.iter().find(|it| it.name == name).unwrap());
-        }
+        self.close();
+    }
+
+    /// Ends a run with a purge round, and with the checks that need a cluster at rest.
+    fn close(&mut self) {
+        let cluster = self.cluster;
+        self.take_named("finish an erasure");
+        self.take_named("purge");
         cluster.run(0, self.await_pushes());
         cluster.run(0, self.preview());
-        if doublings > 0 {
+        if cluster.world().scenario.doublings > 0 {
             let mut world = cluster.world();
             world.finish_moves_and_repairs();
             world.agree_on_every_row();
@@ -250,6 +270,10 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
 
 /// Runs one seed of the model test.
 pub(crate) fn run(seed: u64, bug: Option<Bug>) -> (Run, Log) {
+    run_script(seed, bug, |it| it.play())
+}
+
+fn run_script(seed: u64, bug: Option<Bug>, script: impl FnOnce(&mut Play<'_>)) -> (Run, Log) {
     let log = RefCell::default();
     let mut run = Run::with(scenario(seed), bug, |world| {
         world.people.iter_mut().for_each(Person::expects_gaps);
@@ -265,6 +289,8 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>) -> (Run, Log) {
             step: "",
             plan: VecDeque::new(),
             positions: BTreeMap::new(),
+            arrival: None,
+            is_exporting: false,
             erasure: None,
             files: Vec::new(),
             attached: Vec::new(),
@@ -274,7 +300,7 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>) -> (Run, Log) {
             owed_pushes: BTreeSet::new(),
             pushes: RefCell::default(),
         };
-        play.play();
+        script(&mut play);
     });
     // Every step has been answered, however late.
     if run.verdict == Verdict::Unknown {

@@ -172,6 +172,12 @@ impl Play<'_> {
         }
     }
 
+    /// Sends the notifications that are due without judging them.
+    pub(super) async fn drop_notifications(&self) {
+        let of_shard = async |shard| self.attempt(shard, PUSH_QUEUE, |it| it.outcome(None)).await;
+        all(self.cluster.shards().into_iter().map(of_shard)).await;
+    }
+
     fn recipient(&self, item: &Item) -> Who {
         self.model.account_of(item.event.recipient).unwrap()
     }
@@ -224,7 +230,7 @@ impl Play<'_> {
         let announced = |message: &reference::Message| {
             let text = message.latest.as_ref()?.text;
             let is_live = message.imported.is_none_or(|it| it.text != text);
-            is_live.then_some(Fact::Marker(text))
+            (is_live && !model.announced_elsewhere.contains(&text)).then_some(Fact::Marker(text))
         };
         let owed = model.messages.iter().filter(is_owed);
         let owed = owed.filter_map(announced).collect();

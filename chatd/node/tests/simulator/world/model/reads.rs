@@ -340,29 +340,7 @@ impl Play<'_> {
     /// The tablet resumes from the oldest event, and then subscribes to everybody's presence.
     async fn resume(&self, who: Who) {
         let (cluster, model, tablet) = (self.cluster, &self.model, (who, TABLET));
-        let (mut frames, mut head) = (Vec::new(), 0);
-        cluster.world().devices.get(tablet).inbox_seq = 0;
-        let catch_up = async || {
-            cluster.connect(tablet).await.unwrap();
-            let received = std::mem::take(&mut cluster.world().devices.get(tablet).received);
-            for frame in &received {
-                match frame {
-                    Body::Welcome(welcome) => head = welcome.inbox_head,
-                    Body::Gap(gap) if gap.oldest <= gap.head => {
-                        cluster.disconnect(tablet);
-                        cluster.world().devices.get(tablet).inbox_seq = gap.oldest - 1;
-                    }
-                    _ => {}
-                }
-            }
-            frames.extend(received);
-            let has_all = cluster.world().devices.get(tablet).inbox_seq >= head;
-            has_all
-                .then_some(())
-                .ok_or_else(|| format!("model: u{who} never resumes"))
-        };
-        cluster.until(4, catch_up).await;
-        let mut seen = facts::in_frames(frames);
+        let mut seen = facts::in_frames(self.read_inbox(who).await);
         let watch = async || {
             cluster
                 .ask(tablet, self.presence_subscription(who))

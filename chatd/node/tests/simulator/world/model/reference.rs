@@ -329,6 +329,8 @@ pub(super) struct Model {
     pub(super) reports: Vec<Report>,
     /// The apps that have a hook before sending.
     pub(super) hooked: BTreeSet<&'static str>,
+    /// The markers from before a move, whose webhooks have stayed in the other cluster.
+    pub(super) announced_elsewhere: BTreeSet<Marker>,
     pub(super) secrets: BTreeMap<Marker, Secret>,
     /// The ids that each text mentions.
     pub(super) mentions: BTreeMap<Marker, Vec<u64>>,

@@ -249,8 +249,9 @@ impl Play<'_> {
         let device = self.phones[who];
         self.note(format!("u{who} revokes its phone"));
         // A token is known from its first use after the upgrade.
+        let mut session = None;
         if self.model.is_finalized {
-            self.cluster.connect((who, device)).await.unwrap();
+            session = Some(self.cluster.connect((who, device)).await.unwrap());
         }
         self.request(
             who,
@@ -258,7 +259,12 @@ impl Play<'_> {
             Expected::Accepted,
         )
         .await;
-        let returned = self.cluster.connect((who, device)).await;
+        // The desk's answer may pass the message that closes the phone's session on another node.
+        let is_closed = async || match self.cluster.connect((who, device)).await {
+            Ok(old) if Some(old) == session => Err("model: a revoked phone stays".to_owned()),
+            returned => Ok(returned),
+        };
+        let returned = self.cluster.until(20, is_closed).await;
         assert_eq!(
             returned,
             Err(Code::BadToken),

@@ -66,9 +66,12 @@ impl Play<'_> {
     /// Names a new file in a message that has a file or is encrypted. The file has no name, so it holds no secret.
     pub(super) async fn attach(&self, who: Who, send: &mut Body) -> Option<MediaFile> {
         let Body::Send(send) = send else { return None };
+        // A step may send several messages, and each needs its own file.
+        let (step, messages) = (self.model.step, &self.model.messages);
+        let earlier = (self.attached.iter()).filter(|it| messages[it.0].step == step);
         let file = MediaFile {
             user: self.model.accounts[who].id,
-            id: FIRST_ATTACHED_ID + self.model.step as u64,
+            id: FIRST_ATTACHED_ID * (1 + earlier.count() as u64) + step as u64,
             secret: self.cluster.id(),
             ..MediaFile::default()
         };
@@ -105,8 +108,12 @@ impl Play<'_> {
                     !is_shown || !model.is_active(message.author) || row.is_some(),
                     "model: m{at} has lost its file"
                 );
+                // The files of imported messages expire a day after the import, and no limit here lasts that long.
+                let has_moved = (self.arrival.as_ref()).is_some_and(|it| message.step <= it.step);
+                let may_stay = has_moved && message.may_be_missing && !message.is_deleted;
                 // The erasure of a recipient ends its references only when it is finished.
-                if !is_named && self.erasure.is_none() && row.is_some_and(|it| it.references > 0) {
+                let must_end = !is_named && !may_stay && self.erasure.is_none();
+                if must_end && row.is_some_and(|it| it.references > 0) {
                     return Err(format!("model: the file of m{at} outlives it"));
                 }
             }
@@ -118,10 +125,16 @@ impl Play<'_> {
     }
 
     /// Withdraws and removes the files that nothing names, as the daemon does, and returns them.
-    async fn sweep(&self) -> Vec<MediaFile> {
-        let (cluster, mut removed) = (self.cluster, Vec::new());
+    pub(in super::super) async fn sweep(&self) -> Vec<MediaFile> {
+        let cluster = self.cluster;
         // A fault can keep the outboxes from draining, and the caller repeats the sweep.
         drop(file_sweep::sweep(cluster, &cluster.shards(), true).await);
+        self.remove_due_files().await
+    }
+
+    /// Ends the removals that have begun, and returns their files.
+    pub(in super::super) async fn remove_due_files(&self) -> Vec<MediaFile> {
+        let (cluster, mut removed) = (self.cluster, Vec::new());
         for shard in cluster.shards() {
             let due = Call::Read(Query::Media(MediaQuery::Due));
             let Ok(Reply::Media(rows)) = cluster.service(shard, due).await else {

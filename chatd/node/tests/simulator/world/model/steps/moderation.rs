@@ -485,9 +485,15 @@ impl Play<'_> {
         let app = self.model.accounts[who].app;
         self.note(format!("{app} gets a hook"));
         self.model.hooked.insert(app);
+        self.register_hook(app, self.model.hooked.len()).await;
+        Some(())
+    }
+
+    /// Creates the endpoint of an app's hook, which is the `nth` one of the cluster.
+    pub(in super::super) async fn register_hook(&self, app: &str, nth: usize) {
         let (hooked, cluster) = (&self.model.hooked, self.cluster);
         let endpoint = Endpoint {
-            id: FIRST_HOOK + hooked.len() as u64,
+            id: FIRST_HOOK + nth as u64,
             app: app.into(),
             name: "hook".into(),
             events: EventKind::BeforeSend.bit(),
@@ -503,7 +509,6 @@ impl Play<'_> {
             .unwrap();
         let apps = hooked.iter().map(|it| (it.to_string(), false)).collect();
         cluster.world().settings[0].hooks.set(apps);
-        Some(())
     }
 
     /// Chooses the hook's verdict on a device's SEND or EDIT, and returns the answer that results. For a

@@ -173,8 +173,7 @@ impl Play<'_> {
             app,
             allow,
             deny,
-            limits: Default::default(),
-            webhooks: Default::default(),
+            ..PolicyChange::default()
         });
         let newest = version(cluster.service_at_home(home_of(app), change).await);
         let await_policy = async |shard| {

@@ -278,7 +278,15 @@ impl Play<'_> {
     /// Works out where a message has expired. That stays open in a shard whose floor lies within the message's step.
     fn apply_floors(&mut self, at: usize, floors: &BTreeMap<ShardId, u64>) {
         let mut message = self.model.messages[at].clone();
-        let [first, last] = [0, 1].map(|it| &self.positions[&(message.step + it)]);
+        let arrival = self.arrival.as_ref().filter(|it| message.step <= it.step);
+        let [first, last] = match arrival {
+            Some(it) => [&it.before, &it.after],
+            None => [0, 1].map(|it| &self.positions[&(message.step + it)]),
+        };
+        // A shard cannot keep what had expired before the move.
+        let old = &self.model.messages[at];
+        let has_arrived =
+            |who| arrival.is_none() || !old.may_be_missing || old.kept_for.contains(&who);
         let of = |positions, shard| self.position_of(positions, shard);
         let is_kept = |shard| of(floors, shard) <= of(first, shard);
         let is_gone = |shard| !is_kept(shard) && of(floors, shard) >= of(last, shard);
@@ -287,13 +295,15 @@ impl Play<'_> {
             self.model.kind(message.place) == Some(Kind::Channel),
         );
         message.may_be_missing |= !is_kept(home);
-        message.has_expired_at_home = is_gone(home);
+        message.has_expired_at_home |= is_gone(home);
         message.kept_for.clear();
         for &who in message.recipients.union(&message.earlier) {
             let inbox = self.home_of(Place::Direct(who));
             let holder = if is_channel { home } else { inbox };
             message.may_be_missing |= !is_kept(inbox);
-            message.kept_for.extend(is_kept(holder).then_some(who));
+            message
+                .kept_for
+                .extend((is_kept(holder) && has_arrived(who)).then_some(who));
             message.expired_for.extend(is_gone(holder).then_some(who));
         }
         self.model.messages[at] = message;
@@ -328,7 +338,7 @@ impl Play<'_> {
 
     /// Runs a purge round, and searches the disks.
     pub(super) async fn purge(&mut self) -> Option<()> {
-        if self.erasure.is_some() {
+        if self.erasure.is_some() || self.is_exporting {
             return None;
         }
         self.note("a purge round runs".into());
