@@ -277,6 +277,7 @@ mod tests {
         let api = super::Api {
             client: super::Admin::new(&listener.local_addr().unwrap().to_string(), None),
             prefix: String::new(),
+            has_answered: false.into(),
         };
         let (answer, ()) = tokio::join!(api.call("GET", "/import", None), async {
             let (mut stream, _) = listener.accept().await.unwrap();

@@ -107,7 +107,9 @@ async fn importing_apps(caller: &Caller, is_needed: bool) -> BTreeSet<u64> {
         loop {
             match caller.call(shard, read.clone()).await {
                 Ok(Reply::Move(state)) => break apps.extend(state.locked),
-                Err(refusal) if refusal.code == Code::Unavailable => sleep(RETRY).await,
+                Err(refusal) if refusal.code.retryable() && refusal.code != Code::Damaged => {
+                    sleep(RETRY).await
+                }
                 _ => break,
             }
         }

@@ -163,7 +163,7 @@ pub(crate) fn read_header(path: &Path) -> Result<Option<Header>, Failure> {
     let Some(first) = first.filter(|it| it["type"] == "export") else {
         return Ok(None);
     };
-    if first["format"] != FORMAT {
+    if first["format"].as_u64() > Some(FORMAT.into()) {
         let newer = format!(
             "{} is an export of format {}, which needs a newer chatctl",
             path.display(),
@@ -197,6 +197,9 @@ pub(super) fn verify(path: &Path) -> Result<Totals, Failure> {
         }
         checksum.add(line);
     }
-    Err(Failure::usage(format!("{} lacks its end", path.display()))
-        .hint("copy it again, or let its export finish"))
+    Err(Failure::usage(format!(
+        "{} lacks its end, or a tool has reformatted it",
+        path.display()
+    ))
+    .hint("copy it again, or let its export finish"))
 }

@@ -1,7 +1,9 @@
 //! Imports a file of `chatctl export` into an app of the same name.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use chat_client::ids::UserId;
 use clap::Args;
 use futures_util::future::{try_join, try_join_all};
 use serde::Deserialize;
@@ -27,6 +29,9 @@ pub(crate) struct Consent {
     /// Let a file of `chatctl export` replace the users and groups that were written to in this cluster, with what was written.
     #[arg(long)]
     replace: bool,
+    /// Let a file of `chatctl export` bring back users who were erased in this cluster before the export was made.
+    #[arg(long)]
+    restore_erased: bool,
 }
 
 /// The steps of one import. Without an export's cut, they remove an unfinished import.
@@ -47,6 +52,8 @@ struct Target {
 struct Written {
     users: u64,
     groups: u64,
+    /// The inbox keys of the users who were erased here.
+    erased: BTreeSet<u64>,
     next: Option<String>,
 }
 
@@ -64,6 +71,7 @@ impl Steps<'_> {
             while cursor.is_some() {
                 let step = json!({"step": "review", "survey": survey["survey"], "cursor": cursor, "replaces": replaces});
                 let page: Written = parse(&self.take(step).await?)?;
+                all.erased.extend(page.erased);
                 (all.users, all.groups, cursor) =
                     (all.users + page.users, all.groups + page.groups, page.next);
             }
@@ -84,6 +92,7 @@ impl Steps<'_> {
         ended.map(|_| Written {
             users: parts.iter().map(|it| it.users).sum(),
             groups: parts.iter().map(|it| it.groups).sum(),
+            erased: parts.into_iter().flat_map(|it| it.erased).collect(),
             next: None,
         })
     }
@@ -114,6 +123,29 @@ fn check_losses(losses: &Counts, consent: Consent, dry_run: bool) -> Result<(), 
         "nothing was imported, because some of the export cannot move",
     )
     .hint("add --accept-losses to import the rest"))
+}
+
+/// Refuses an export that has an account for any of these inbox keys.
+fn check_stay_erased(path: &Path, app: &str, erased: &BTreeSet<u64>) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    #[serde(tag = "type", rename_all = "snake_case")]
+    enum Record {
+        User { name: String },
+    }
+    let (mut lines, mut first, mut count) = (Lines::open(path)?, None, 0_u64);
+    while let Some(line) = lines.next()? {
+        if !file::is_for_nodes(line)
+            && let Ok(Record::User { name }) = serde_json::from_slice(line)
+            && erased.contains(&UserId::of(app, &name).key().0)
+        {
+            first.get_or_insert(name);
+            count += 1;
+        }
+    }
+    first.map_or(Ok(()), |name| {
+        let back = format!("the export would bring back users who were erased in this cluster: {count}, such as {name:?}");
+        Err(Failure::new(FAILED, back).hint("erase them in the source too and export again, or add --restore-erased"))
+    })
 }
 
 /// Checks an export for an app of another name, which can only take its records, because all ids follow from that name.
@@ -166,6 +198,9 @@ pub(crate) async fn run(
         true => Written::default(),
         false => steps.review(false).await?,
     };
+    if !written.erased.is_empty() && !consent.restore_erased {
+        check_stay_erased(path, &header.app, &written.erased)?;
+    }
     check_losses(&totals.left_out, consent, dry_run)?;
     if !written.is_empty() && !consent.replace {
         return Err(written.refusal());

@@ -67,8 +67,10 @@ pub(super) fn read(
             // The command has counted what an export loses with these lines.
             Some(_) if is_export && is_for_nodes(text) => {}
             Some(_) if place.line == 1 && is_for_nodes(text) => {
-                return Err(Failure::usage(format!("{place}: a file of `chatctl export` is read twice, and cannot come through a pipe"))
-                    .hint("unpack it to a file, and name that"));
+                return Err(Failure::usage(format!(
+                    "{place}: this file of `chatctl export` is damaged, or comes through a pipe"
+                ))
+                .hint("name the file as the export has written it"));
             }
             Some(_) => match serde_json::from_slice(text) {
                 Ok(Record::Group(mut group)) if group.members.is_empty() => {

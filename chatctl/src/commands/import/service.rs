@@ -223,7 +223,7 @@ impl Archive {
             undecided.len()
         );
         Err(Failure::usage(cause).hint(
-            "pass `--earlier-history true` if they could, or `--earlier-history false` to leave those messages out",
+            "pass `--earlier-history true` if they could, or `--earlier-history false` to leave those messages out for good",
         ))
     }
 

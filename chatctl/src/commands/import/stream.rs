@@ -51,6 +51,8 @@ struct Object {
     channel: Option<Name>,
     /// They name no channel, and so belong to the object's.
     details: Vec<(Place, Detail)>,
+    /// The time of the newest listed message of each channel. It dates only the object's own channel.
+    newest: BTreeMap<Name, Time>,
     has_own_kind: bool,
 }
 
@@ -127,6 +129,13 @@ impl Reader for File<'_> {
             )?,
         }
         let object = std::mem::take(&mut self.object);
+        if let Some((id, time)) = object
+            .channel
+            .as_ref()
+            .and_then(|it| object.newest.get_key_value(it))
+        {
+            self.add_detail(id, place.clone(), Detail::Message(*time));
+        }
         for (place, detail) in object.details {
             match &object.channel {
                 Some(id) => self.add_detail(id, place, detail),
@@ -175,11 +184,13 @@ impl File<'_> {
                 if let Some(message) = part.parse::<MessageRecord>(plan)? {
                     match message.channel_id().or_else(|| self.object.channel.clone()) {
                         Some(id) => {
-                            self.add_detail(
-                                &id,
-                                place.clone(),
-                                Detail::Message(message.created_at),
-                            );
+                            let time = message.created_at;
+                            if self.is_list(&part.key) {
+                                let newest = self.object.newest.entry(id.clone()).or_insert(time);
+                                *newest = time.max(*newest);
+                            } else {
+                                self.add_detail(&id, place.clone(), Detail::Message(time));
+                            }
                             message.add_to(self.archive, id, place, plan)?;
                         }
                         None => plan.malformed(place, NO_CHANNEL)?,

@@ -41,12 +41,12 @@ impl Session {
             }
         }
         let is_uncertain = !refusal.code.retryable() && work.unanswered.may_yet_be_done(req);
-        // After a doubling, NOT_FOUND is the usual answer of the first shard that is asked for an older message.
+        // After a doubling or a move, NOT_FOUND is the usual answer of the first shard that is asked for an older message.
         // Any other fallback needs a certain answer, because this one may be a duplicate from that shard.
         if refusal.code == Code::NotFound
             && let Some(at) = work.fallbacks.iter().position(|(of, _)| *of == req)
             && (!is_uncertain
-                || matches!(&work.fallbacks[at].1.request, Request::Operation { op, .. } if op.is_received))
+                || matches!(&work.fallbacks[at].1.request, Request::Operation { op, .. } if op.is_received || op.may_have_moved))
         {
             let (_, fallback) = work.fallbacks.swap_remove(at);
             work.unanswered.answered(req);

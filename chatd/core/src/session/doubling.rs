@@ -7,7 +7,6 @@ use super::interface::Output;
 use super::listener;
 use super::parts::{Parts, Received};
 use super::state::{Session, State};
-use crate::base::level::Feature;
 use crate::base::time::Now;
 use crate::replication::placement::map::ShardMap;
 use crate::rpc::request::{Request, ToShard};
@@ -45,7 +44,7 @@ impl Session {
 
     /// Addresses all requests in flight by the new map, without submitting them.
     fn reroute_work(&mut self, now: Now, old: &ShardMap) {
-        let has_fallbacks = self.has(Feature::OwnCopies);
+        let level = self.progress.level;
         let (Some(work), Some(identity)) = (self.work.as_deref_mut(), self.identity.as_deref())
         else {
             return;
@@ -54,7 +53,7 @@ impl Session {
         work.fallbacks.clear();
         for (req, to) in work.unanswered.take_kept(old) {
             for to in reroute(to, old, map, identity, &mut work.parts) {
-                let fallback = to.build_fallback(map).filter(|_| has_fallbacks);
+                let fallback = to.build_fallback(map, level);
                 work.fallbacks.extend(fallback.map(|it| (req, it)));
                 work.unanswered
                     .keep(now, req, &to, &self.settings.kept_bytes, true);

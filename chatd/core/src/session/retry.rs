@@ -43,9 +43,7 @@ impl Session {
     /// Submits a request to a shard, and keeps it for retries until it is answered.
     pub(crate) fn forward(&mut self, now: Now, req: u32, to: ToShard, out: &mut Vec<Output>) {
         // Only now does the request have its verdict, which the fallback needs too.
-        if let Some(fallback) = to.build_fallback(&self.map)
-            && self.has(Feature::OwnCopies)
-        {
+        if let Some(fallback) = to.build_fallback(&self.map, self.progress.level) {
             let work = self.work.get_or_insert_default();
             work.fallbacks.push((req, fallback));
         }

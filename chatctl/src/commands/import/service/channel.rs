@@ -157,6 +157,7 @@ impl Channel {
         if is_tie {
             self.is_moderated |= other.is_moderated;
             self.is_frozen |= other.is_frozen;
+            self.is_dated |= other.is_dated;
             self.pinned.append(&mut other.pinned);
         }
         self.access = combine(self.access, other.access, is_tie);

@@ -235,6 +235,13 @@ fn a_message_from_after_the_export_of_its_channel_is_left_out() {
     let user = json!({"messages": [post("known", 3), post("late", 9)]});
     let it = plan_json(&[&old, &user], Some(true)).unwrap();
     assert_eq!(it.lines(), ["messaging:c ann known"]);
+    let joined = format!("{}\n{user}", old[0]).into();
+    assert_eq!(
+        plan_files(&[("a.json", joined)], Some(true))
+            .unwrap()
+            .lines(),
+        it.lines()
+    );
 }
 
 #[test]

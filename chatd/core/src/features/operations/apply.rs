@@ -56,6 +56,9 @@ pub(crate) fn commit(shard: &View<'_>, op: &Operation, changes: &mut Changes) ->
         }
     };
     shard.owns(home)?;
+    if op.may_have_moved && !direct::has_moved(shard, op)? {
+        return no_such_message();
+    }
     let attempt = Attempt {
         home,
         sender: actor,
@@ -88,6 +91,9 @@ pub(crate) fn commit(shard: &View<'_>, op: &Operation, changes: &mut Changes) ->
             MsgId(op.action.target),
         ))?
     {
+        return no_such_message();
+    }
+    if op.veto.is_some() && direct::has_moved_to_other_shard(shard, op, home)? {
         return no_such_message();
     }
     hook::check_verdict(shard, &op.app, op.veto.as_deref(), op.missed_hook())?;

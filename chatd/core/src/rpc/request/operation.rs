@@ -1,9 +1,10 @@
 //! Finds the shard that commits an edit, a deletion or a reaction. The id of a direct message tells which of its
-//! two users has received it.
+//! two users has received it, unless the message has moved here from another cluster.
 
 use chat_proto::ids::{ConversationId, MsgId, ShardId, UserId};
 
 use super::{Request, ToShard};
+use crate::base::level::{Feature, Level};
 use crate::replication::placement::map::ShardMap;
 use crate::replication::router::{of_conversation, of_user};
 use crate::schema::command::operations::Operation;
@@ -12,7 +13,11 @@ use crate::schema::rows::imported;
 
 /// Whether either of two shards may have committed the target, and neither has been asked before.
 pub(crate) fn is_undecided(map: &ShardMap, op: &Operation) -> bool {
-    !op.is_received && !op.is_expired && may_be_received(map, op) && was_shared(map, op)
+    !op.is_received
+        && !op.is_expired
+        && !op.may_have_moved
+        && may_be_received(map, op)
+        && was_shared(map, op)
 }
 
 /// Whether the target's id fits a direct message to the actor.
@@ -44,33 +49,38 @@ pub(super) fn was_shared(map: &ShardMap, op: &Operation) -> bool {
 /// in a direct conversation is that of its receiver, whichever of the two users that was. An imported id
 /// names the direction instead.
 pub(crate) fn route(map: &ShardMap, op: &Operation) -> ShardId {
-    if op.is_own() || op.is_received || may_be_received(map, op) && !was_shared(map, op) {
+    let names_actor = may_be_received(map, op) && !was_shared(map, op);
+    if op.is_own() || op.is_received || names_actor != op.may_have_moved {
         of_user(map, UserId(op.action.actor))
     } else {
         of_conversation(map, ConversationId(op.conversation))
     }
 }
 
-/// The request that follows NOT_FOUND in a direct conversation. After a doubling, the actor's shard may have committed
+/// The request that follows NOT_FOUND in a direct conversation. After a doubling or a move, the other shard may have committed
 /// the message. If not, a deletion returns to the peer's shard, where the message may have expired. A pin is at last
 /// kept in the actor's inbox, because the committing inbox may have lost the message to retention or to an erasure.
-pub(crate) fn build_fallback(map: &ShardMap, first: &Request) -> Option<ToShard> {
+pub(crate) fn build_fallback(map: &ShardMap, level: Level, first: &Request) -> Option<ToShard> {
     let Request::Operation { origin, op, body } = first else {
         return None;
     };
-    ConversationId(op.conversation)
-        .user()
-        .filter(|_| !op.is_own())?;
+    let peer = ConversationId(op.conversation).user();
+    let peer = peer.filter(|_| !op.is_own() && level.has(Feature::OwnCopies))?;
     let is_received = is_undecided(map, op);
     let is_expired = op.is_received && op.action.verb() == Verb::Delete;
-    let is_local = !is_received && op.action.verb().is_about_pins();
-    if !(is_received || is_expired || is_local) {
+    let has_asked_both = op.is_received || op.is_expired || op.may_have_moved;
+    let may_have_moved = level.has(Feature::AppMoves)
+        && !(is_received || has_asked_both || MsgId(op.action.target).is_imported())
+        && of_user(map, peer) != of_user(map, UserId(op.action.actor));
+    let is_local = !is_received && !may_have_moved && op.action.verb().is_about_pins();
+    if !(is_received || is_expired || is_local || may_have_moved) {
         return None;
     }
     let origin = *origin;
     let mut op = op.clone();
     let body = body.clone();
     (op.is_received, op.is_expired, op.is_local) = (is_received, is_expired, is_local);
+    op.may_have_moved = may_have_moved;
     Some(ToShard {
         shard: route(map, &op),
         epoch: map.epoch,

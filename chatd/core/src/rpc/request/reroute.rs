@@ -3,6 +3,7 @@
 use chat_proto::ids::{ConversationId, GroupId, ShardId, UserId};
 
 use super::{Request, ToShard, operation};
+use crate::base::level::Level;
 use crate::replication::placement::map::ShardMap;
 use crate::replication::router::{of_conversation, of_floor, of_group, of_user};
 use crate::rpc::service::Call;
@@ -18,8 +19,8 @@ impl ToShard {
     }
 
     /// The request that takes the place of this one if it is not found.
-    pub(crate) fn build_fallback(&self, map: &ShardMap) -> Option<Self> {
-        operation::build_fallback(map, &self.request)
+    pub(crate) fn build_fallback(&self, map: &ShardMap, level: Level) -> Option<Self> {
+        operation::build_fallback(map, level, &self.request)
     }
 }
 

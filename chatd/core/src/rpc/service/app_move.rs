@@ -99,8 +99,9 @@ pub struct Doubtful {
 /// An inbox or a group that is not as an import has left it.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Changed {
+    /// The inbox key.
     #[prost(fixed64, tag = "1")]
-    pub(crate) inbox: u64,
+    pub inbox: u64,
     /// The id of its account, or 0.
     #[prost(fixed64, tag = "2")]
     pub(crate) user: u64,
@@ -111,7 +112,7 @@ pub struct Changed {
     pub(crate) was_imported: bool,
     /// The id of its latest erasure, if that has happened in this cluster, and otherwise 0.
     #[prost(uint64, tag = "5")]
-    pub(crate) erasure: u64,
+    pub erasure: u64,
     /// The log index at which it was found.
     #[prost(uint64, tag = "6")]
     pub(crate) position: u64,

@@ -13,7 +13,8 @@ use crate::features::erasure::procedure::{ask, drain};
 use crate::rpc::service::app_move::{Cursor, CutPage, Doubtful, Ids, PageRead, RowPage};
 use crate::rpc::service::{Call, erasure::Query};
 use crate::runtime::file_sweep::Service;
-use crate::schema::command::app_move::{ExportCut, MoveStep};
+use crate::schema::command::app_move::MoveStep;
+use crate::schema::rows::app_move::ExportCut;
 
 /// The number of ranges of inbox keys that are read, and later imported, side by side.
 const PARTS: u64 = 4;
@@ -110,8 +111,8 @@ impl<C: Service> Move<C> {
         Ok(cut)
     }
 
-    /// The cut must not show half of an erasure.
-    async fn check_no_erasure(&self) -> Result<(), Refusal> {
+    /// No cut may show half of an erasure.
+    pub(super) async fn check_no_erasure(&self) -> Result<(), Refusal> {
         let open = ask(&self.cluster, Query::Open).await?.erasures;
         if open.iter().any(|it| it.app == self.app) {
             let busy = "a user of the app is being erased: try again in a few seconds";

@@ -15,9 +15,9 @@ use crate::features::erasure::procedure::drain;
 use crate::rpc::service::app_move::{Changed, MoveReply, RowPage};
 use crate::runtime::file_sweep::Service;
 use crate::schema::command::app_move::{
-    Ending, ExportCut, Inboxes, Lock, MaskList, MoveStep, Section, Sections, Stage,
+    Ending, Inboxes, MaskList, MoveStep, Section, Sections, Stage,
 };
-use crate::schema::rows::app_move::AppImport;
+use crate::schema::rows::app_move::{AppImport, ExportCut, Lock};
 
 /// A command takes no further section beyond these, because the shard's other requests wait for it.
 const COMMAND_ROWS: u32 = 2_048;
@@ -86,6 +86,10 @@ impl<C: Service> Move<C> {
             return conflict("this cluster has written the export: name the other one with --api");
         }
         let earlier = self.import_state().await?;
+        // Under a lock, an erasure cannot finish.
+        if earlier.lock.is_none() {
+            self.check_no_erasure().await?;
+        }
         let is_same_source = earlier.source == cut.generation;
         if is_same_source && cut.id < earlier.begun {
             return conflict(
@@ -129,7 +133,7 @@ impl<C: Service> Move<C> {
             && changed.iter().any(|it| it.was_imported || it.erasure != 0)
         {
             return conflict(
-                "imported conversations have changed in this cluster, and this export has only their end: import a whole export with --replace first",
+                "imported conversations have changed in this cluster, and this export has only their end: import the whole export again with --replace, and then this one",
             );
         }
         if written == Written::Discard && !changed.is_empty() {

@@ -92,8 +92,7 @@ impl<'a> Actor<'a> {
     /// The request that takes the place of this actor's operation if that is not found.
     #[must_use]
     pub fn build_fallback(&self, first: &ToShard) -> Option<ToShard> {
-        operation::build_fallback(self.map, &first.request)
-            .filter(|_| self.level.has(Feature::OwnCopies))
+        operation::build_fallback(self.map, self.level, &first.request)
     }
 
     /// Begins a page of SEARCH in all logs, which needs [`Feature::MergedSearch`].

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::schema::rows::app_move::{ExportCut, Lock};
 use crate::schema::rows::erasure::Erased;
 use crate::schema::rows::moderation::DeletedGroup;
 
@@ -67,43 +68,6 @@ pub enum Ending {
     Complete = 1,
     /// Inboxes were discarded for good, so no later export can continue the earlier ones.
     Deleted = 2,
-}
-
-/// The point in a cluster's history that an export shows.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct ExportCut {
-    /// The id of the export. Like that of an erasure, it is 1,024 times its time in ms since 1970, plus a rest.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    /// The id of the export that this one continues, or 0 if it has the whole history.
-    #[prost(uint64, tag = "2")]
-    pub base: u64,
-    /// The cluster's generation. Exports with the same one are of one history.
-    #[prost(uint32, tag = "3")]
-    pub generation: u32,
-    /// How often the shards had doubled.
-    #[prost(uint32, tag = "4")]
-    pub doublings: u32,
-    /// The log index of the cut in each data shard.
-    #[prost(uint64, repeated, tag = "5")]
-    pub positions: Vec<u64>,
-    /// The highest message id of the cluster.
-    #[prost(int64, tag = "6")]
-    pub highest_id: i64,
-    /// Whether retention has taken messages from any shard.
-    #[prost(bool, tag = "7")]
-    pub has_expired: bool,
-}
-
-/// See [`MoveStep::Lock`].
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Lock {
-    /// The export, without its positions.
-    #[prost(message, required, tag = "1")]
-    pub cut: ExportCut,
-    /// Whether the app was not suspended before the import.
-    #[prost(bool, tag = "2")]
-    pub was_active: bool,
 }
 
 /// Inbox keys of users and groups.

@@ -53,6 +53,10 @@ pub struct Operation {
     /// The users whom an edit mentions and who block the actor. It needs feature level 6.
     #[prost(fixed64, repeated, tag = "90")]
     pub blockers: Vec<u64>,
+    /// The shard that the target's id names has not found it, so the other user's is asked. That can only succeed if the app has
+    /// moved here from a cluster with other shards.
+    #[prost(bool, tag = "100")]
+    pub may_have_moved: bool,
 }
 
 impl Operation {
@@ -73,7 +77,9 @@ impl Operation {
 
     /// The newest feature that the command needs.
     pub(crate) fn feature(&self) -> Feature {
-        if self.action.withdraws || !self.blockers.is_empty() {
+        if self.may_have_moved {
+            Feature::AppMoves
+        } else if self.action.withdraws || !self.blockers.is_empty() {
             Feature::Backend
         } else if self.is_text {
             Feature::PublicTexts

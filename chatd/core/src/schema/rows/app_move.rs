@@ -7,7 +7,6 @@ use prost::encoding::{decode_varint, encode_varint};
 use super::family;
 use super::keys::{self, Values};
 use crate::replication::store::{Key, Row, Unreadable};
-use crate::schema::command::app_move::Lock;
 
 /// The longest pause of an app. It ends by itself if the node that drives the export stops.
 pub(crate) const PAUSE_MS: u64 = 10_000;
@@ -82,6 +81,43 @@ impl Moves {
         let held = |position| if position == 0 { u64::MAX } else { position };
         live.map(|it| held(it.position)).max()
     }
+}
+
+/// The point in a cluster's history that an export shows.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ExportCut {
+    /// The id of the export. Like that of an erasure, it is 1,024 times its time in ms since 1970, plus a rest.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The id of the export that this one continues, or 0 if it has the whole history.
+    #[prost(uint64, tag = "2")]
+    pub base: u64,
+    /// The cluster's generation. Exports with the same one are of one history.
+    #[prost(uint32, tag = "3")]
+    pub generation: u32,
+    /// How often the shards had doubled.
+    #[prost(uint32, tag = "4")]
+    pub doublings: u32,
+    /// The log index of the cut in each data shard.
+    #[prost(uint64, repeated, tag = "5")]
+    pub positions: Vec<u64>,
+    /// The highest message id of the cluster.
+    #[prost(int64, tag = "6")]
+    pub highest_id: i64,
+    /// Whether retention has taken messages from any shard.
+    #[prost(bool, tag = "7")]
+    pub has_expired: bool,
+}
+
+/// An import that is under way.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Lock {
+    /// The export, without its positions.
+    #[prost(message, required, tag = "1")]
+    pub cut: ExportCut,
+    /// Whether the app was not suspended before the import.
+    #[prost(bool, tag = "2")]
+    pub was_active: bool,
 }
 
 /// The imports of one app. Every shard has a copy.

@@ -9,7 +9,7 @@ use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::app_move::{Cursor, CutPage};
 use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::runtime::app_move::export::{new_id, parts};
-use chatd_core::schema::command::app_move::ExportCut;
+use chatd_core::schema::rows::app_move::ExportCut;
 use chatd_core::schema::settings::subscription::Subscription;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};

@@ -11,8 +11,8 @@ use chat_proto::{
 use chatd_core::rpc::service::app_move::{Cursor, RowPage};
 use chatd_core::runtime::app_move::export::{new_id, parts};
 use chatd_core::runtime::app_move::import::Written;
-use chatd_core::schema::command::app_move::ExportCut;
 use chatd_core::schema::command::permissions::PolicyChange;
+use chatd_core::schema::rows::app_move::ExportCut;
 use chatd_core::schema::rows::policy::AppLimits;
 use chatd_core::schema::settings::subscription::Subscription;
 use prost::Message as _;
@@ -145,8 +145,10 @@ async fn take(mover: Mover, cut: Option<&ExportCut>, step: &Step) -> Result<Valu
             if *replaces && !page.changed.is_empty() {
                 with_id(survey.0).renew().await?;
             }
+            let erased = page.changed.iter().filter(|it| it.erasure != 0);
+            let erased = Vec::from_iter(erased.map(|it| it.inbox));
             return Ok(
-                json!({"users": replaced.users, "groups": replaced.groups, "next": page.next.map(Token)}),
+                json!({"users": replaced.users, "groups": replaced.groups, "erased": erased, "next": page.next.map(Token)}),
             );
         }
         (Step::EndSurvey { survey }, _) => with_id(survey.0).end().await?,

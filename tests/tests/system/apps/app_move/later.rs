@@ -93,7 +93,56 @@ fn an_export_cannot_undo_an_erasure_in_the_importing_cluster() {
         &["import", first, "--replace"],
         "erase that user in the source too",
     );
+    let later = &old.export("later.jsonl", &[]);
+    new.refuses(&["import", later, "--replace"], "such as \"ann\"");
     old.erase("ann", true);
     new.chatctl(&["import", &old.export("second.jsonl", &[]), "--replace"]);
     new.assert_shows(&old);
+}
+
+#[test]
+fn an_import_waits_for_an_erasure_and_undoes_it_only_on_request() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    old.api.post("/messages", message("ann", "bob", "hello"));
+    let first = &old.export("first.jsonl", &[]);
+    new.chatctl(&["import", first]);
+    new.api
+        .post("/users/ann/erasures", json!({"messages": true}));
+    new.refuses(
+        &["import", first, "--replace"],
+        "the import would undo that",
+    );
+    new.api
+        .post("/messages", message("bob", "bob", "the app runs"));
+    let later = &old.export("later.jsonl", &[]);
+    new.chatctl(&["import", later, "--replace", "--restore-erased"]);
+    new.assert_shows(&old);
+}
+
+#[test]
+fn both_users_act_on_the_direct_messages_that_other_shards_have_numbered() {
+    let (old, new) = (Side::start(&[]), Side::start(&["cluster.shards=3"]));
+    let pairs = Vec::from_iter((0..8).map(|it| (format!("from{it}"), format!("to{it}"))));
+    let send = |(from, to): &(String, String)| {
+        old.api.post("/messages", message(from, to, "first"))["id"].take()
+    };
+    let ids = Vec::from_iter(pairs.iter().map(send));
+    new.chatctl(&["import", &old.export("app.jsonl", &[])]);
+    for ((from, to), id) in pairs.iter().zip(&ids) {
+        let of = |user, peer| format!("/users/{user}/conversations/user:{peer}");
+        let (sent, received, id) = (of(from, to), of(to, from), text(id));
+        new.api.ok(
+            "PATCH",
+            &format!("{sent}/messages/{id}"),
+            json!({"content": {"text": "edited"}}),
+        );
+        new.api
+            .ok("PUT", &format!("{received}/pins/{id}"), Value::Null);
+        until("the author sees the pin and the edit", || {
+            new.api
+                .get(&format!("{sent}/pins"))
+                .to_string()
+                .contains("edited")
+        });
+    }
 }

@@ -3,6 +3,7 @@
 use chat_proto::ids::{NodeId, SessionId};
 
 use super::*;
+use crate::base::level::Level;
 use crate::rpc::request::operation::{build_fallback, route};
 use crate::rpc::request::{Request, ToShard};
 use crate::rpc::session::Origin;
@@ -117,7 +118,9 @@ fn delete(
         route(&map, &op),
         Request::Operation { origin, op, body },
     );
-    for to in std::iter::successors(Some(first), |it| build_fallback(&map, &it.request)) {
+    for to in std::iter::successors(Some(first), |it| {
+        build_fallback(&map, Level::SUPPORTED, &it.request)
+    }) {
         let (command, body) = to.request.into_command().unwrap();
         let effects = shards.world().apply(to.shard, command, &body);
         match effects.answer {

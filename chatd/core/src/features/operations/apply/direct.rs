@@ -1,7 +1,7 @@
 //! Commits an operation on a direct message in the inbox that received the message, and copies it to
 //! the author's inbox.
 
-use chat_proto::ids::{MsgId, UserId};
+use chat_proto::ids::{InboxKey, MsgId, UserId};
 
 use super::overlay::{check_action, load_overlay};
 use super::{Committed, assign_id, copies, may_have_expired};
@@ -9,10 +9,12 @@ use crate::access::{ChangeMessage, Permit, authorize, no_such_message, relations
 use crate::rpc::request::operation::is_undecided;
 use crate::schema::command::operations::{Operation, OperationCopy};
 use crate::schema::command::outbox::Effect;
+use crate::schema::rows::app_move::AppImport;
 use crate::schema::rows::family;
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::log::{Log, Target};
 use crate::schema::rows::overlay::Overlay;
+use crate::schema::settings::subscription::Subscription;
 use crate::schema::view::{Stepped, View, user};
 use crate::shard::changes::Changes;
 use crate::shard::conversation::inbox;
@@ -66,8 +68,10 @@ pub(crate) fn commit(
     let committed = assign_id(shard, op, changes)?;
     let copy = OperationCopy {
         is_unchecked,
-        // After a doubling, the direction of a message that has expired here is only a guess.
-        is_of_either_user: is_unchecked && op.by_server && shard.map().doublings() > 0,
+        // After a doubling or a move, the direction of a message that has expired here is only a guess.
+        is_of_either_user: is_unchecked
+            && op.by_server
+            && (shard.map().doublings() > 0 || has_moved(shard, op)?),
         ..OperationCopy::new(op, receiver.0, author, committed.msg_id)
     };
     copies::to_inbox(shard, receiver, author.into(), &copy, changes)?;
@@ -86,6 +90,30 @@ pub(crate) fn commit(
         outboxes.finish(changes);
     }
     Ok((permit, committed))
+}
+
+/// Whether the app has come from another cluster, so that the id of a message may name the wrong shard.
+pub(super) fn has_moved(shard: &View<'_>, op: &Operation) -> Stepped<bool> {
+    let key = AppImport::key(Subscription::hash_of(&op.app));
+    Ok(shard
+        .load::<AppImport>(&key)?
+        .is_some_and(|it| it.begun != 0))
+}
+
+/// Whether the owner of `inbox` has sent the target before a move, to a user in another shard. That one has the first answer of
+/// a repeated operation, which a veto must not replace.
+pub(super) fn has_moved_to_other_shard(
+    shard: &View<'_>,
+    op: &Operation,
+    inbox: InboxKey,
+) -> Stepped<bool> {
+    let [actor, peer] = [op.action.actor, op.conversation].map(UserId);
+    let other = if inbox == actor.key() { peer } else { actor };
+    let sent = keys::posting(inbox, family::OWN, other.into(), MsgId(op.action.target));
+    Ok(!op.is_own()
+        && shard.owns(other.key()).is_err()
+        && has_moved(shard, op)?
+        && shard.has(&sent)?)
 }
 
 /// Whether the receiver's inbox shows that `author` has not sent it an expired message with this id.

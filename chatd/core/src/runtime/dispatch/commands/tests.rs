@@ -173,7 +173,7 @@ fn a_sealed_shard_refuses_the_same_kinds_of_commands_in_every_version() {
         Vec::from_iter((0..=u8::MAX).filter(is_refused)),
         [
             3, 4, 5, 6, 8, 9, 24, 25, 28, 36, 37, 38, 39, 40, 41, 48, 49, 58, 64, 70, 72, 73, 74,
-            75, 76, 77, 78
+            75, 76, 77, 78, 79
         ]
     );
 }

@@ -190,6 +190,7 @@ impl<'a> Play<'a> {
                 (to, Act::React, at),
                 (it.author, Act::Edit, at),
                 (to, Act::TogglePin, at),
+                (it.author, Act::Delete, at),
             ];
             (is_live && it.step <= last_step).then_some(acts)
         });

@@ -12,8 +12,8 @@ use chatd_core::runtime::app_move::Move;
 use chatd_core::runtime::app_move::export::{new_id, parts};
 use chatd_core::runtime::app_move::import::Written;
 use chatd_core::runtime::file_sweep::Service;
-use chatd_core::schema::command::app_move::ExportCut;
 use chatd_core::schema::command::permissions::{PolicyChange, home_of};
+use chatd_core::schema::rows::app_move::ExportCut;
 use chatd_core::schema::rows::policy::{AppLimits, Policy};
 use chatd_core::schema::settings::subscription::Subscription;
 

@@ -44,13 +44,16 @@ impl Play<'_> {
             };
             requests.push((author, request));
         }
+        let mut has_written = requests.is_empty();
         for (who, request) in requests {
             let account = &imported.accounts[who];
             self.note(format!("u{who} rehearses {request:?}"));
             let name = account.name.to_string();
             let answer = cluster.act(account.app, &name, request).await;
+            has_written |= answer.is_ok();
             self.note(format!("  the answer is {:?}", answer.map(drop)));
         }
+        assert!(has_written, "move: every write of the rehearsal is refused");
         cluster.settle().await;
         // The daemon sends the rehearsal's notifications. No import takes them from the queue.
         sleep(PUSHES_DUE_MS).await;
