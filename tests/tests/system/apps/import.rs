@@ -75,7 +75,8 @@ fn history(api: &Api, user: &str, conversation: &str, count: usize) -> Vec<Strin
         all.len() >= count
     });
     let line = |it: &Value| {
-        let (sender, said) = (text(&it["sender"]["name"]), text(&it["content"]["text"]));
+        let (sender, content) = (text(&it["sender"]["name"]), &it["content"]);
+        let said = text(content.get("text").unwrap_or(&content["media"]["name"]));
         let mut parts = vec![format!("{} {sender}: {said}", it["ts_ms"])];
         let parent = all.iter().find(|parent| parent["id"] == it["reply_to"]);
         parts.extend(parent.map(|it| format!("re {}", text(&it["content"]["text"]))));
