@@ -67,7 +67,10 @@ fn what_was_written_after_an_import_is_replaced_only_on_request() {
     let rest = &old.export("rest.jsonl", &["--since", first]);
 
     new.refuses(&["import", first], "--replace");
-    new.refuses(&["import", rest, "--replace"], "import the whole export again");
+    new.refuses(
+        &["import", rest, "--replace"],
+        "import the whole export again",
+    );
     // A refusal leaves the app running.
     new.say("bob", &group, "still there");
     assert_eq!(
