@@ -30,7 +30,7 @@ pub(crate) const LONG_MODEL: &[u64] = &[
 ];
 
 /// The seeds in which the model test's apps move to another cluster.
-pub(crate) const MOVE: &[u64] = &[2009, 2010];
+pub(crate) const MOVE: &[u64] = &[2009, 2010, 3022];
 /// A long run adds these.
 pub(crate) const LONG_MOVE: std::ops::Range<u64> = 0..10;
 

@@ -22,6 +22,7 @@ use crate::schema::rows::log::{Log, Target};
 use crate::schema::rows::marks::{Mark, mark_key};
 use crate::schema::rows::overlay::{Overlay, Reactions};
 use crate::schema::rows::{account, block, family};
+use crate::shard::conversation::locate;
 
 /// The id of a group's record, unless it has none.
 pub(in crate::features::app_move) fn record_id(
@@ -187,6 +188,16 @@ impl<'a, R: ReadRows> Recorder<'a, R> {
             _ => return Ok(()),
         };
         if header.is_operation() || header.kind == Kind::GroupChange {
+            return Ok(());
+        }
+        if let Log::Group(group) = log
+            && self.owner.group.as_ref().is_some_and(|it| !it.channel)
+            && !locate::has_text(self.rows, group, header)?
+        {
+            count(
+                page,
+                "group messages that were changed before feature level 4",
+            );
             return Ok(());
         }
         let target = Target::new(log, header.conversation, header.msg_id);
