@@ -121,11 +121,12 @@ fn a_member_who_joined_later_needs_a_decision_about_the_earlier_messages() {
 fn what_was_truncated_hidden_or_deleted_stays_unread_even_with_earlier_history() {
     for (record, field, value, count) in [
         ("/channel", "truncated_at", json!("2024-03-01T09:01:00Z"), 1),
+        // The second message is a reply in the thread of the hidden first one.
         (
             "/members/1",
             "hide_messages_before",
             json!("2024-03-01T09:00:30Z"),
-            2,
+            1,
         ),
         ("/members/1", "deleted_messages", json!(["m6"]), 2),
         ("/channel", "deleted_at", json!("2024-04-01T00:00:00Z"), 0),
