@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 /// The seeds with random faults. A long run has all below [`LONG_FAULTS`].
 pub(crate) const FAULTS: &[u64] = &[
-    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 19, 20, 32, 39, 44, 60, 64, 87, 104, 116,
-    118, 144, 147,
+    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 19, 20, 32, 39, 44, 60, 64, 79, 87, 104,
+    116, 118, 144, 147,
 ];
 pub(crate) const LONG_FAULTS: u64 = 150;
 
