@@ -49,7 +49,7 @@ impl<C: Service> Move<C> {
         self.end_unless_cut(self.try_cut(base, true).await).await
     }
 
-    /// Takes a cut for the review of an import. It does not wait for an erasure, which may wait for that import.
+    /// Takes a cut in which an import finds local writes. It does not wait for an erasure, which may wait for that import.
     pub async fn cut_for_review(&self) -> Result<(), Refusal> {
         let cut = self.try_cut(&ExportCut::default(), false).await;
         self.end_unless_cut(cut).await.map(drop)
