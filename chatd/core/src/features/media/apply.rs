@@ -51,7 +51,7 @@ pub(crate) fn change(shard: &View<'_>, change: &MediaChange, changes: &mut Chang
     }
     if let Some(file) = old.as_ref().filter(|it| it.used_ms == ENDED_MS) {
         let through = masks::of(shard).deleted_through(ConversationId(file.group))?;
-        lifetime::release(shard, file.group, through, changes)?;
+        lifetime::release(shard, file.group, through, 0, changes)?;
     }
     let new = match (&change.step, old.clone()) {
         (None, _) => return refuse(Code::InvalidArgument, "the request changes nothing"),

@@ -235,19 +235,35 @@ fn a_file_from_before_level_six_never_expires() {
     assert_eq!(used_until(&world, u64::MAX), [0; 0]);
 }
 
-#[test]
-fn any_removal_releases_further_files_of_a_deleted_group_but_none_of_its_successor() {
-    let mut world = World::new(1);
-    let (ann, group) = (person("ann"), world.create(&person("ann"), &[]));
-    for id in 100..170 {
-        store(&mut world, id, group.0);
-    }
-    let id = world.id();
+fn delete_group(world: &mut World, group: chat_proto::ids::GroupId) {
+    let (ann, id) = (person("ann"), world.id());
     let mut deletion = world.op_command(&ann, group, id, frame::group_change::Kind::Removed);
     (deletion.by_server, deletion.deletes) = (true, true);
     deletion.members = vec![member(&ann, frame::Role::Unspecified)];
     world.commit_op(&deletion);
     world.settle();
+}
+
+#[test]
+fn a_deleted_group_releases_an_upload_that_a_fast_clock_has_dated() {
+    let mut world = World::new(1);
+    let group = world.create(&person("ann"), &[]);
+    world.ts_ms += 2_000;
+    store(&mut world, 1, group.0);
+    world.ts_ms -= 2_000;
+    delete_group(&mut world, group);
+    store(&mut world, 2, group.0);
+    assert_eq!(used_until(&world, ENDED_MS), [1]);
+}
+
+#[test]
+fn any_removal_releases_further_files_of_a_deleted_group_but_none_of_its_successor() {
+    let mut world = World::new(1);
+    let group = world.create(&person("ann"), &[]);
+    for id in 100..170 {
+        store(&mut world, id, group.0);
+    }
+    delete_group(&mut world, group);
     world.ts_ms += 10_000;
     for id in 1..=64 {
         store(&mut world, id, group.0);

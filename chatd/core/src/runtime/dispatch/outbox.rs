@@ -84,7 +84,7 @@ fn apply_effect(
         }
         Some(Effect::Policy(policy)) => permissions::apply::store(shard, policy, changes),
         Some(Effect::GroupDeleted(it)) => {
-            media::apply::lifetime::release(shard, it.group, it.through, changes)?;
+            media::apply::lifetime::release_first(shard, it, changes)?;
             groups::apply::deletion::hide_events(shard, it, changes)
         }
         Some(Effect::Block(block)) => {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use chat_proto::ids::{ConversationId, MsgId, ShardId, UserId};
-use chat_proto::media::Address;
+use chat_proto::{limits::AFTER_AHEAD_MS, media::Address};
 
 use super::update;
 use crate::features::media::rows::{Removal, file_key, of_group};
@@ -17,6 +17,7 @@ use crate::schema::command::media::{
 use crate::schema::command::outbox::Effect;
 use crate::schema::rows::keys::{self, Values as _};
 use crate::schema::rows::log::Log;
+use crate::schema::rows::moderation::DeletedGroup;
 use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::fact::{Change, Fact, Outcome, References};
@@ -101,11 +102,24 @@ pub(super) fn group_of(conversation: u64) -> u64 {
     ConversationId(conversation).group().map_or(0, |it| it.0)
 }
 
-/// Ends the life of some files that only a group has used, up to the id at which it was deleted.
-pub(crate) fn release(
+/// Ends the life of the first files of a group whose deletion has just arrived. This shard's clock has dated its uploads,
+/// and may be ahead of the one that has dated the deletion.
+pub(crate) fn release_first(
+    shard: &View<'_>,
+    deleted: &DeletedGroup,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let allows_skew = shard.context.rules.counts_file_references();
+    let skew_ms = if allows_skew { AFTER_AHEAD_MS } else { 0 };
+    release(shard, deleted.group, deleted.through, skew_ms, changes)
+}
+
+/// Ends the life of some files that only a group has used, until `skew_ms` after the id at which it was deleted.
+pub(super) fn release(
     shard: &View<'_>,
     group: u64,
     through: i64,
+    skew_ms: u64,
     changes: &mut Changes,
 ) -> Stepped<()> {
     if !shard.context.rules.binds_files() || through == 0 {
@@ -115,7 +129,7 @@ pub(crate) fn release(
     for (key, row) in shard.range(&of_group(group, READ_AT_ONCE))? {
         let removal: Removal = keys::decode(&key, &row)?;
         if let Some(old) = shard.load::<MediaFile>(&removal.file_key())?
-            && old.used_ms <= MsgId(through).unix_ms()
+            && old.used_ms <= MsgId(through).unix_ms() + skew_ms
         {
             update(shard, &old, changes, |it| it.used_ms = ENDED_MS);
             left -= usize::from(old.references == 0);
