@@ -172,9 +172,18 @@ impl Play<'_> {
         }
     }
 
-    /// Sends the notifications that are due without judging them.
+    /// Sends all queued notifications without judging them.
     pub(super) async fn drop_notifications(&self) {
-        let of_shard = async |shard| self.attempt(shard, PUSH_QUEUE, |it| it.outcome(None)).await;
+        let (queue, limit) = (PUSH_QUEUE, LIMIT);
+        let of_shard = async |shard| {
+            let is_empty = async || {
+                self.attempt(shard, queue, |it| it.outcome(None)).await;
+                let left = self.batch(shard, Query::Due { queue, limit }).await;
+                let is_empty = left.items.is_empty() && left.wait_ms.is_none();
+                is_empty.ok_or_else(|| "move: a notification is never due".to_owned())
+            };
+            self.cluster.until(1_000, is_empty).await;
+        };
         all(self.cluster.shards().into_iter().map(of_shard)).await;
     }
 

@@ -13,12 +13,9 @@ use chatd_core::schema::rows::{directory::List, moderation::ReportId};
 use chatd_core::schema::settings::subscription::Subscription;
 
 use super::{super::reads::all_pages, *};
-use crate::world::{
-    devices::Device,
-    driven::{all, sleep},
-};
+use crate::world::{devices::Device, driven::all};
 
-/// The time in which acknowledgements become marks in every shard.
+/// The pause between two readings. Acknowledgements become marks in every shard within it.
 const MARKS_SPREAD_MS: u64 = 1_500;
 
 /// The debug form of each answer, by its reader and its request.
@@ -63,7 +60,6 @@ impl Play<'_> {
             let previous = std::mem::replace(&mut last, reading);
             change.map_or(Ok(previous), |it| Err(format!("move: no rest for {it}")))
         };
-        sleep(MARKS_SPREAD_MS).await;
         self.cluster.until(MARKS_SPREAD_MS, read).await
     }
 

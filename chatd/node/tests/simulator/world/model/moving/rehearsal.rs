@@ -6,10 +6,6 @@ use super::{
     super::reference::{Place, Secret},
     *,
 };
-use crate::world::driven::sleep;
-
-/// The time after which a notification is due, even if a clock was ahead.
-const PUSHES_DUE_MS: u64 = 11_000;
 
 impl Play<'_> {
     /// Writes to users, to a new user and to groups, and deletes messages. `imported` is the model of the first import.
@@ -56,7 +52,6 @@ impl Play<'_> {
         assert!(has_written, "move: every write of the rehearsal is refused");
         cluster.settle().await;
         // The daemon sends the rehearsal's notifications. No import takes them from the queue.
-        sleep(PUSHES_DUE_MS).await;
         self.drop_notifications().await;
     }
 }
