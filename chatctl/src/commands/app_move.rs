@@ -2,6 +2,7 @@
 //!
 //! The nodes read and write the rows. This side only carries them, and keeps the file.
 
+mod erased;
 pub(crate) mod export;
 pub(crate) mod file;
 pub(crate) mod import;

@@ -9,6 +9,7 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::erased::WithoutAccount;
 use super::file::{self, Checksum, FORMAT, Header, Totals};
 use super::partial::{Part, Partial, Position, Upload};
 use super::{parse, request};
@@ -196,6 +197,7 @@ async fn export(api: &Api, file: &mut Partial, position: &mut Position) -> Resul
 struct Page {
     next: Option<String>,
     rows: Option<String>,
+    without_account: Vec<WithoutAccount>,
     files: VecDeque<Upload>,
     #[serde(flatten)]
     totals: Totals,
@@ -206,6 +208,8 @@ struct Page {
 enum Line<'a> {
     Rows {
         part: usize,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        without_account: Vec<WithoutAccount>,
         data: String,
     },
     File {
@@ -228,7 +232,12 @@ fn write_page(
         file.write(position, record.as_bytes())?;
     }
     if let Some(data) = page.rows {
-        file.write_json(position, &Line::Rows { part, data })?;
+        let rows = Line::Rows {
+            part,
+            without_account: page.without_account,
+            data,
+        };
+        file.write_json(position, &rows)?;
     }
     position.totals.add(page.totals);
     position.parts[part] = Part {

@@ -1,15 +1,14 @@
 //! Imports a file of `chatctl export` into an app of the same name.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use chat_client::ids::UserId;
 use clap::Args;
 use futures_util::future::{try_join, try_join_all};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use super::erased::{self, ErasedHere};
 use super::file::{self, Counts, Header, Lines, has_type};
 use super::{parse, request};
 use crate::failure::{FAILED, Failure};
@@ -29,7 +28,7 @@ pub(crate) struct Consent {
     /// Let a file of `chatctl export` replace the users and groups that were written to in this cluster, with what was written.
     #[arg(long)]
     replace: bool,
-    /// Let a file of `chatctl export` bring back users who were erased in this cluster before the export was made.
+    /// Let a whole export bring back the users and messages that were erased in this cluster before it was made.
     #[arg(long)]
     restore_erased: bool,
 }
@@ -52,8 +51,7 @@ struct Target {
 struct Written {
     users: u64,
     groups: u64,
-    /// The inbox keys of the users who were erased here.
-    erased: BTreeSet<u64>,
+    erased: Vec<ErasedHere>,
     next: Option<String>,
 }
 
@@ -125,29 +123,6 @@ fn check_losses(losses: &Counts, consent: Consent, dry_run: bool) -> Result<(), 
     .hint("add --accept-losses to import the rest"))
 }
 
-/// Refuses an export that has an account for any of these inbox keys.
-fn check_stay_erased(path: &Path, app: &str, erased: &BTreeSet<u64>) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    #[serde(tag = "type", rename_all = "snake_case")]
-    enum Record {
-        User { name: String },
-    }
-    let (mut lines, mut first, mut count) = (Lines::open(path)?, None, 0_u64);
-    while let Some(line) = lines.next()? {
-        if !file::is_for_nodes(line)
-            && let Ok(Record::User { name }) = serde_json::from_slice(line)
-            && erased.contains(&UserId::of(app, &name).key().0)
-        {
-            first.get_or_insert(name);
-            count += 1;
-        }
-    }
-    first.map_or(Ok(()), |name| {
-        let back = format!("the export would bring back users who were erased in this cluster: {count}, such as {name:?}");
-        Err(Failure::new(FAILED, back).hint("erase them in the source too and export again, or add --restore-erased"))
-    })
-}
-
 /// Checks an export for an app of another name, which can only take its records, because all ids follow from that name.
 pub(crate) fn check_records(
     path: &Path,
@@ -198,9 +173,7 @@ pub(crate) async fn run(
         true => Written::default(),
         false => steps.review(false).await?,
     };
-    if !written.erased.is_empty() && !consent.restore_erased {
-        check_stay_erased(path, &header.app, &written.erased)?;
-    }
+    erased::check(path, &header.app, &written.erased, consent.restore_erased)?;
     check_losses(&totals.left_out, consent, dry_run)?;
     if !written.is_empty() && !consent.replace {
         return Err(written.refusal());
@@ -208,7 +181,7 @@ pub(crate) async fn run(
     if !dry_run {
         let stored = async {
             if !target.is_stored {
-                store(global, &steps, path, &target, consent).await?;
+                store(global, &steps, (path, header), &target, consent).await?;
             }
             finish(&steps, header).await
         };
@@ -254,16 +227,23 @@ pub(crate) async fn run(
 async fn store(
     global: &Global,
     steps: &Steps<'_>,
-    path: &Path,
+    (path, header): (&Path, &Header),
     target: &Target,
     consent: Consent,
 ) -> Result<(), Failure> {
-    let export: String = parse(&steps.take(json!({"step": "lock"})).await?)?;
+    let lock = json!({"step": "lock", "restores_erased": consent.restore_erased});
+    let export: String = parse(&steps.take(lock).await?)?;
     // The app may have been written to between the first review and the lock.
-    let reviewed = match steps.review(consent.replace).await {
-        Ok(written) if !written.is_empty() && !consent.replace => Err(written.refusal()),
-        reviewed => reviewed,
+    let review = async {
+        let written = steps.review(false).await?;
+        erased::check(path, &header.app, &written.erased, consent.restore_erased)?;
+        match (written.is_empty(), consent.replace) {
+            (true, _) => Ok(()),
+            (false, true) => steps.review(true).await.map(drop),
+            (false, false) => Err(written.refusal()),
+        }
     };
+    let reviewed = review.await;
     if reviewed.is_err() {
         // The cluster refuses this if anything has changed, and the app then stays unavailable.
         drop(steps.take(json!({"step": "finish"})).await);

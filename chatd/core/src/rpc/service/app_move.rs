@@ -116,6 +116,16 @@ pub struct Changed {
     /// The log index at which it was found.
     #[prost(uint64, tag = "6")]
     pub(crate) position: u64,
+    /// The id up to which its owner's messages are erased.
+    #[prost(int64, tag = "7")]
+    pub messages_through: i64,
+}
+
+impl Changed {
+    /// Whether the inbox has only what an erasure in this cluster has left.
+    pub(crate) const fn is_left_by_erasure(&self) -> bool {
+        self.erasure != 0 && self.user == 0
+    }
 }
 
 /// The users, groups, messages and read marks of a page, as the history import reads them.

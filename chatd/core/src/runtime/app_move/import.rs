@@ -105,14 +105,9 @@ impl<C: Service> Move<C> {
     }
 
     /// Refuses the app's commands in every shard. Returns whether it has users, who may be connected.
-    pub async fn lock(&self, cut: &ExportCut, was_active: bool) -> Result<bool, Refusal> {
-        let cut = ExportCut {
-            positions: Vec::new(),
-            ..cut.clone()
-        };
-        let replies = self
-            .step_everywhere(MoveStep::Lock(Lock { cut, was_active }))
-            .await?;
+    pub async fn lock(&self, mut lock: Lock) -> Result<bool, Refusal> {
+        lock.cut.positions.clear();
+        let replies = self.step_everywhere(MoveStep::Lock(lock)).await?;
         Ok(replies.iter().any(|it| it.has_users))
     }
 
@@ -124,14 +119,10 @@ impl<C: Service> Move<C> {
         changed: &[Changed],
         written: Written,
     ) -> Result<Replaced, Refusal> {
-        if cut.is_some_and(|cut| changed.iter().any(|it| it.erasure > cut.id)) {
-            return conflict(
-                "a user was erased in this cluster after the export was made, and the import would undo that: erase that user in the source too, and export again",
-            );
-        }
-        if cut.is_some_and(|it| it.base != 0)
-            && changed.iter().any(|it| it.was_imported || it.erasure != 0)
-        {
+        // What an erasure has left stays until an export has that user, so that each import finds it.
+        let changed = changed.iter().filter(|it| !it.is_left_by_erasure());
+        let changed = &Vec::from_iter(changed.copied());
+        if cut.is_some_and(|it| it.base != 0) && changed.iter().any(|it| it.was_imported) {
             return conflict(
                 "imported conversations have changed in this cluster, and this export has only their end: import the whole export again with --replace, and then this one",
             );
@@ -153,10 +144,8 @@ impl<C: Service> Move<C> {
             ..Inboxes::default()
         }))
         .await?;
-        // What an erasure has left stays until an export has that user, so that no older export can undo it.
-        let is_left_by_erasure = |it: &Changed| it.erasure != 0 && it.user == 0;
         let mut by_shard = BTreeMap::<_, Vec<_>>::new();
-        for it in changed.iter().filter(|it| !is_left_by_erasure(it)) {
+        for it in changed {
             if it.user != 0 {
                 self.cluster.delete_media(UserId(it.user), 0).await?;
             }
@@ -190,7 +179,7 @@ impl<C: Service> Move<C> {
 
     /// Deletes the inbox and the files of a user whom no erasure can take. The export's id must be new.
     pub async fn delete_user(&self, user: UserId) -> Result<(), Refusal> {
-        self.lock(&ExportCut::default(), false).await?;
+        self.lock(Lock::default()).await?;
         let inbox = Changed {
             inbox: user.key().0,
             user: user.0,

@@ -118,6 +118,9 @@ pub struct Lock {
     /// Whether the app was not suspended before the import.
     #[prost(bool, tag = "2")]
     pub was_active: bool,
+    /// Whether the export may undo an earlier erasure of this cluster.
+    #[prost(bool, tag = "3")]
+    pub restores_erased: bool,
 }
 
 /// The imports of one app. Every shard has a copy.

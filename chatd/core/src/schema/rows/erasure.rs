@@ -87,6 +87,28 @@ pub struct Erased {
     pub texts_erasure: u64,
 }
 
+impl Erased {
+    /// The id up to which the user's messages are erased, or will be once the latest erasure has finished.
+    pub(crate) const fn promised_through(&self) -> i64 {
+        if self.closes_messages {
+            i64::MAX
+        } else {
+            self.messages_through
+        }
+    }
+
+    /// The id up to which an import counts the user's messages as erased in its source. That is any id if the latest
+    /// erasure has included them, because an operator erases a user in two clusters at different times.
+    #[must_use]
+    pub const fn covers_messages_through(&self) -> i64 {
+        if self.texts_erasure == self.erasure {
+            i64::MAX
+        } else {
+            self.messages_through
+        }
+    }
+}
+
 /// What an erasure leaves of a ban or a mute in the app. Times are in ms since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Term {

@@ -1,10 +1,10 @@
 //! The routes of an export.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{Json, body::Bytes, http::StatusCode};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use chat_proto::{error::Code, media::Address};
+use chat_proto::{error::Code, ids::UserId, media::Address};
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::app_move::{Cursor, CutPage};
 use chatd_core::rpc::service::{Call, Query, Reply};
@@ -24,6 +24,8 @@ use crate::object_storage::media::not_found;
 use crate::shards::caller::unexpected;
 use crate::workers::app_json::Id;
 use crate::workers::{apps, webhooks::subscriptions};
+
+const ZSTD_LEVEL: i32 = -3;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -126,14 +128,26 @@ pub(super) async fn page(Access(context): Access<APP_EXPORT>) -> Result<Vec<u8>,
         let page = it.page(cursor.clone(), None).await?;
         Ok((it.names(records::named_ids(&page.records)).await?, page))
     });
-    let (names, page) = read.await?;
-    Ok(in_background(move || write_page(page, &names))
+    let ((names, page), app) = (read.await?, context.app.clone());
+    Ok(in_background(move || write_page(&app, page, &names))
         .await?
         .map_err(|_| unexpected())?)
 }
 
-fn write_page(page: CutPage, names: &BTreeMap<u64, String>) -> std::io::Result<Vec<u8>> {
-    let mut lines = Vec::new();
+/// Lists the users who have rows but no account, so that an import can compare their erasures with those of its cluster.
+fn without_account(app: &str, page: &CutPage) -> Vec<Value> {
+    let users = page.records.users.iter();
+    let accounts = BTreeSet::from_iter(users.map(|it| UserId::of(app, &it.name).key().0));
+    let openings = page.rows.sections.iter().flat_map(|it| &it.opening);
+    openings
+        .map(|it| it.mask)
+        .filter(|it| it.group == 0 && !accounts.contains(&it.inbox))
+        .map(|it| json!({"inbox": it.inbox, "messages_through": it.erased.map(|it| it.covers_messages_through())}))
+        .collect()
+}
+
+fn write_page(app: &str, page: CutPage, names: &BTreeMap<u64, String>) -> std::io::Result<Vec<u8>> {
+    let (mut lines, without_account) = (Vec::new(), without_account(app, &page));
     let (written, mut only_in_rows) = (
         records::write(page.records, names, &mut lines)?,
         page.only_in_rows,
@@ -144,7 +158,10 @@ fn write_page(page: CutPage, names: &BTreeMap<u64, String>) -> std::io::Result<V
     );
     let rows = match page.rows.sections.is_empty() {
         true => None,
-        false => Some(BASE64_STANDARD.encode(zstd::bulk::compress(&page.rows.encode_to_vec(), 1)?)),
+        false => {
+            let packed = zstd::bulk::compress(&page.rows.encode_to_vec(), ZSTD_LEVEL)?;
+            Some(BASE64_STANDARD.encode(packed))
+        }
     };
     let files = page.files.iter().map(|it| {
         json!({"address": it.address().to_string(), "name": it.name, "mime_type": it.mime_type, "size_bytes": it.size_bytes})
@@ -152,7 +169,7 @@ fn write_page(page: CutPage, names: &BTreeMap<u64, String>) -> std::io::Result<V
     let mut answer = serde_json::to_vec(&json!({
         "next": page.next.map(Token), "rows": rows, "files": Vec::from_iter(files), "only_in_rows": only_in_rows,
         "counts": {"users": written.users, "groups": written.groups, "messages": written.messages},
-        "left_out": {"unfinished uploads": page.uploads},
+        "left_out": {"unfinished uploads": page.uploads}, "without_account": without_account,
     }))?;
     answer.push(b'\n');
     answer.append(&mut lines);

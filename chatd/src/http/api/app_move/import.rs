@@ -12,7 +12,7 @@ use chatd_core::rpc::service::app_move::{Cursor, RowPage};
 use chatd_core::runtime::app_move::export::{new_id, parts};
 use chatd_core::runtime::app_move::import::Written;
 use chatd_core::schema::command::permissions::PolicyChange;
-use chatd_core::schema::rows::app_move::ExportCut;
+use chatd_core::schema::rows::app_move::{ExportCut, Lock};
 use chatd_core::schema::rows::policy::AppLimits;
 use chatd_core::schema::settings::subscription::Subscription;
 use prost::Message as _;
@@ -50,7 +50,10 @@ enum Step {
     /// Refuses an export that cannot follow the earlier ones.
     Check,
     /// Stops the app, and returns the id of the export.
-    Lock,
+    Lock {
+        #[serde(default)]
+        restores_erased: bool,
+    },
     /// Takes a cut of this cluster, to find what was written here.
     Survey,
     /// Counts what was written in one page of that cut, and discards it if it `replaces`.
@@ -80,7 +83,7 @@ pub(super) async fn step(
     let Request { cut, step } = &input::json(&body)?;
     let cut = cut.as_ref().map(|it| &it.0);
     let mut fields: Value = input::json(&body)?;
-    for name in ["step", "replaces"] {
+    for name in ["step", "replaces", "restores_erased"] {
         context.audit.add(name, fields[name].take());
     }
     let answer = run(&context, 0, |mut mover| async move {
@@ -110,8 +113,11 @@ async fn take(mover: Mover, cut: Option<&ExportCut>, step: &Step) -> Result<Valu
                 json!({"is_unfinished": earlier.lock.is_some(), "is_stored": is_stored, "stores_files": stores_files}),
             );
         }
-        (Step::Lock, Some(cut)) => return lock(&mover, cut).await.map(|()| json!(Id(cut.id))),
-        (Step::Lock, None) => {
+        (Step::Lock { restores_erased }, Some(cut)) => {
+            lock(&mover, cut, *restores_erased).await?;
+            return Ok(json!(Id(cut.id)));
+        }
+        (Step::Lock { .. }, None) => {
             return Err(Refusal::new(
                 Code::InvalidArgument,
                 "the request names no export",
@@ -146,7 +152,10 @@ async fn take(mover: Mover, cut: Option<&ExportCut>, step: &Step) -> Result<Valu
                 with_id(survey.0).renew().await?;
             }
             let erased = page.changed.iter().filter(|it| it.erasure != 0);
-            let erased = Vec::from_iter(erased.map(|it| it.inbox));
+            let erased = Vec::from_iter(erased.map(|it| {
+                let needs_new_export = cut.is_some_and(|cut| it.erasure > cut.id || cut.base != 0);
+                json!({"inbox": it.inbox, "messages_through": it.messages_through, "needs_new_export": needs_new_export})
+            }));
             return Ok(
                 json!({"users": replaced.users, "groups": replaced.groups, "erased": erased, "next": page.next.map(Token)}),
             );
@@ -182,9 +191,14 @@ async fn is_suspended(mover: &Mover) -> Result<bool, Refusal> {
 }
 
 /// The lock refuses new sessions. A suspension closes those that exist, and tells the backend why it is refused.
-async fn lock(mover: &Mover, cut: &ExportCut) -> Result<(), Refusal> {
+async fn lock(mover: &Mover, cut: &ExportCut, restores_erased: bool) -> Result<(), Refusal> {
     mover.check(cut).await?;
-    let has_users = mover.lock(cut, !is_suspended(mover).await?).await?;
+    let lock = Lock {
+        cut: cut.clone(),
+        was_active: !is_suspended(mover).await?,
+        restores_erased: restores_erased && cut.base == 0,
+    };
+    let has_users = mover.lock(lock).await?;
     apps::change(&mover.cluster.caller, suspension(&mover.app, true)).await?;
     if has_users {
         tokio::time::sleep(SUSPENSION_SPREADS).await;
@@ -246,6 +260,7 @@ pub(super) async fn rows(
         .ok()
     };
     let page = &in_background(decode).await?.ok_or_else(damaged)?;
+    let _turn = context.api.imported_pages.acquire().await;
     run(&context, context.id("export")?, |it| async move {
         it.store(page.clone()).await
     })

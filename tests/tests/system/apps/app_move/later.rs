@@ -94,12 +94,69 @@ fn an_export_cannot_undo_an_erasure_in_the_importing_cluster() {
     new.erase("ann", true);
     new.refuses(
         &["import", first, "--replace"],
-        "erase that user in the source too",
+        "export the whole app again",
     );
     let later = &old.export("later.jsonl", &[]);
     new.refuses(&["import", later, "--replace"], "such as \"ann\"");
     old.erase("ann", true);
     new.chatctl(&["import", &old.export("second.jsonl", &[]), "--replace"]);
+    new.assert_shows(&old);
+}
+
+#[test]
+fn an_erasure_with_messages_outlasts_a_source_that_has_kept_them() {
+    let (old, new) = (Side::start(&[]), Side::start(&["erase.deadline_s=4"]));
+    old.api.post("/messages", message("ann", "bob", "secret"));
+    new.chatctl(&["import", &old.export("first.jsonl", &[])]);
+    new.erase("ann", true);
+    old.erase("ann", false);
+    let later = &old.export("later.jsonl", &[]);
+    new.refuses(&["import", later, "--replace"], "with their messages");
+    assert!(
+        !new.api
+            .get("/users/bob/conversations")
+            .to_string()
+            .contains("secret")
+    );
+    until("the disks are purged", || {
+        new.api.all("/erasures")[0]["stage"] == "purged"
+    });
+    new.chatctl(&["import", later, "--replace", "--restore-erased"]);
+    assert!(
+        new.api
+            .get("/users/bob/conversations")
+            .to_string()
+            .contains("secret")
+    );
+}
+
+#[test]
+fn the_erasure_of_a_user_whom_the_source_lacks_stops_no_import() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    old.api.post("/messages", message("ann", "bob", "hello"));
+    let first = &old.export("first.jsonl", &[]);
+    new.api.put("/users/tester", json!({}));
+    new.erase("tester", true);
+    new.chatctl(&["import", first]);
+    old.api.post("/messages", message("bob", "ann", "later"));
+    new.chatctl(&["import", &old.export("rest.jsonl", &["--since", first])]);
+    new.assert_shows(&old);
+}
+
+#[test]
+fn a_shard_keeps_an_erasure_whose_inbox_an_import_has_discarded() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    old.api.put("/users/bob", json!({}));
+    new.api.put("/users/ann", json!({}));
+    new.erase("ann", true);
+    until("the name is free", || {
+        new.api.call("PUT", "/users/ann", &json!({})).0 == 200
+    });
+    new.chatctl(&["import", &old.export("first.jsonl", &[]), "--replace"]);
+    old.api.post("/messages", message("ann", "bob", "hello"));
+    let later = &old.export("later.jsonl", &[]);
+    new.refuses(&["import", later], "data that this cluster has erased");
+    new.chatctl(&["import", later, "--restore-erased"]);
     new.assert_shows(&old);
 }
 
@@ -113,7 +170,7 @@ fn an_import_waits_for_an_erasure_and_undoes_it_only_on_request() {
         .post("/users/ann/erasures", json!({"messages": true}));
     new.refuses(
         &["import", first, "--replace"],
-        "the import would undo that",
+        "export the whole app again",
     );
     new.api
         .post("/messages", message("bob", "bob", "the app runs"));

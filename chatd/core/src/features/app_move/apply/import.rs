@@ -62,7 +62,22 @@ pub(super) fn check_erasure_stays(
 ) -> Stepped<()> {
     let here = shard.load::<Erased>(&erasure::erased_key(inbox))?;
     if here.is_some_and(|it| it.erasure > erasure.max(of.export)) {
-        let undone = "a user was erased in this cluster after the export: erase that user in the source too, and export again";
+        let undone = "a user was erased in this cluster after the export: export the whole app again, and import it with --replace";
+        return refuse(Code::Conflict, undone);
+    }
+    Ok(())
+}
+
+/// Refuses to replace the erasures of a user with weaker ones of the source, unless the operator has asked for that.
+pub(super) fn check_erasure_covered(
+    import: &AppImport,
+    here: Option<Erased>,
+    source: Option<Erased>,
+) -> Stepped<()> {
+    let is_weaker =
+        source.map(|it| it.covers_messages_through()) < here.map(|it| it.promised_through());
+    if is_weaker && !import.lock.as_ref().is_some_and(|it| it.restores_erased) {
+        let undone = "the export has data that this cluster has erased: erase that user in the source too and export again, or add --restore-erased";
         return refuse(Code::Conflict, undone);
     }
     Ok(())
@@ -92,7 +107,7 @@ pub(super) fn begin_change(
 pub(super) fn lock(
     shard: &View<'_>,
     of: Subject<'_>,
-    Lock { cut, was_active }: &Lock,
+    lock: &Lock,
     moves: &mut Moves,
     changes: &mut Changes,
 ) -> Stepped<MoveReply> {
@@ -105,13 +120,14 @@ pub(super) fn lock(
         }
         moves.locked.push(of.app);
     }
-    let mut import = load(shard, of)?;
+    let (mut import, cut) = (load(shard, of)?, &lock.cut);
     import.lock = Some(Lock {
         cut: ExportCut {
             id: of.export,
             ..cut.clone()
         },
-        was_active: import.lock.map_or(*was_active, |it| it.was_active),
+        was_active: import.lock.map_or(lock.was_active, |it| it.was_active),
+        restores_erased: lock.restores_erased,
     });
     import.locked_in = generation(shard);
     changes.put(AppImport::key(of.app), &import);

@@ -7,7 +7,7 @@ use logstore_types::key::Shape;
 
 use super::Subject;
 use super::derived::{self, damaged, decode};
-use super::import::check_erasure_stays;
+use super::import::{check_erasure_covered, check_erasure_stays};
 use crate::features::app_move::stages::{self, is_carried};
 use crate::replication::store::{BodyRef, Key, Row};
 use crate::rpc::service::app_move::{Changed, MoveReply};
@@ -117,14 +117,15 @@ fn open(
     let erasure = mask.erased.map_or(0, |it| it.erasure);
     check_erasure_stays(shard, of, inbox, erasure)?;
     let import: AppImport = shard.load(&AppImport::key(of.app))?.unwrap_or_default();
-    // A whole export can also take away the events that have expired in the source.
-    let may_have_more =
-        opening.expired_through > 0 && import.lock.is_some_and(|it| it.cut.base == 0);
+    check_erasure_covered(&import, stored.erased, mask.erased)?;
+    // A whole export can also take away the events that have expired in the source, and replace those that a purge has emptied.
+    let may_differ = (import.lock)
+        .is_some_and(|it| it.cut.base == 0 && (opening.expired_through > 0 || it.restores_erased));
     // Retention in the source may have taken an event or a deletion that the last import lacks.
     let continues = |old: &Origin| {
         (old.source, old.erasure) == (source, erasure)
             && (opening.position == old.opened_position
-                || !may_have_more && opening.expired_through <= old.source_position)
+                || !may_differ && opening.expired_through <= old.source_position)
     };
     let any = keys::headers(Key::first(inbox.0, 0), Key::last(inbox.0, u8::MAX), 1);
     if !old.as_ref().is_some_and(continues) && !shard.range(&any)?.is_empty() {

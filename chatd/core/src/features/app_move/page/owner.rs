@@ -87,9 +87,11 @@ impl Owner {
                 .load::<Head>(&keys::head(self.inbox))?
                 .map_or(0, |it| it.seq),
         };
-        let is_same =
-            |it: &Origin| (it.source, it.seq) == (source, seq) && it.position > cut.expired_through;
         let erasure = self.mask.erased.map_or(0, |it| it.erasure);
+        let is_same = |it: &Origin| {
+            (it.source, it.seq, it.erasure) == (source, seq, erasure)
+                && it.position > cut.expired_through
+        };
         let is_erased_here = self.origin.as_ref().is_none_or(|it| it.erasure != erasure);
         Ok(
             (!self.origin.as_ref().is_some_and(is_same)).then(|| Changed {
@@ -99,6 +101,7 @@ impl Owner {
                 was_imported: self.origin.is_some(),
                 erasure: if is_erased_here { erasure } else { 0 },
                 position: cut.position,
+                messages_through: self.mask.erased.map_or(0, |it| it.promised_through()),
             }),
         )
     }

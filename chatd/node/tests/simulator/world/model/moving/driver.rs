@@ -13,7 +13,7 @@ use chatd_core::runtime::app_move::export::{new_id, parts};
 use chatd_core::runtime::app_move::import::Written;
 use chatd_core::runtime::file_sweep::Service;
 use chatd_core::schema::command::permissions::{PolicyChange, home_of};
-use chatd_core::schema::rows::app_move::ExportCut;
+use chatd_core::schema::rows::app_move::{ExportCut, Lock};
 use chatd_core::schema::rows::policy::{AppLimits, Policy};
 use chatd_core::schema::settings::subscription::Subscription;
 
@@ -168,7 +168,12 @@ impl Mover<'_> {
     ) -> Result<(), Refusal> {
         let import = &self.with_id(cut.id);
         import.check(cut).await?;
-        import.lock(cut, !self.is_suspended().await).await?;
+        let lock = Lock {
+            cut: cut.clone(),
+            was_active: !self.is_suspended().await,
+            restores_erased: false,
+        };
+        import.lock(lock).await?;
         self.suspend(true).await;
         let count = self.review(cut, written).await?;
         assert!(
