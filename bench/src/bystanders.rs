@@ -210,7 +210,8 @@ pub(crate) async fn beside<T>(
 ) -> Result<(T, f64)> {
     let mut bystanders = connect(node).await?;
     let ([_, idle], _) = measure(&mut bystanders, Duration::from_secs(5), node).await?;
-    let (result, [_, busy]) = measure_during(&mut bystanders, work).await?;
+    let (result, [median, busy]) = measure_during(&mut bystanders, work).await?;
+    eprintln!("  idle p99 {idle:.2} ms; busy p50 {median:.2} p99 {busy:.2} ms");
     Ok((result, busy / idle))
 }
 

@@ -51,7 +51,7 @@ mod load;
 pub(crate) mod mailboxes;
 mod merger;
 mod moves;
-mod priority;
+pub(crate) mod priority;
 mod purge;
 mod readers;
 pub(crate) mod removals;

@@ -37,6 +37,9 @@ pub(crate) struct Plan {
     /// The members of each group. Two of three messages go to groups, and the others are direct.
     #[arg(long, default_value_t = 5)]
     members: u64,
+    /// Where the export's file goes. In production it is on another disk than the node's, whose WAL its syncs would delay.
+    #[arg(long, value_name = "PATH", default_value = "/dev/shm")]
+    folder: PathBuf,
     /// Also moves an app of ten times the size.
     #[arg(long)]
     tenfold: bool,
@@ -68,7 +71,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         print_median(
             "pg_dump",
             "messages/s",
-            &[plan.messages as f64 / time_pg_dump(plan.messages)?],
+            &[plan.messages as f64 / time_pg_dump(plan)?],
         );
     }
     if plan.tenfold {
@@ -96,7 +99,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
 
 /// Returns the costs of the export and of the import.
 async fn move_app(plan: &Plan, messages: u64) -> Result<[Cost; 2]> {
-    let (folder, (source, api)) = (tempfile::tempdir()?, start().await?);
+    let (folder, (source, api)) = (tempfile::tempdir_in(&plan.folder)?, start().await?);
     let file = &folder.path().join("app.jsonl");
     let live_rate = messages as f64 / fill(&api, messages, plan.members).await?;
     print_median(
@@ -255,14 +258,15 @@ async fn measure(node: &Node, mut command: Command, messages: u64) -> Result<Cos
 }
 
 /// The seconds of a plain dump to a file, from a temporary server.
-fn time_pg_dump(messages: u64) -> Result<f64> {
+fn time_pg_dump(plan: &Plan) -> Result<f64> {
+    let (messages, folder) = (plan.messages, tempfile::tempdir_in(&plan.folder)?);
     let table = format!(
         "CREATE TABLE messages AS SELECT n AS id, 'user-' || n % 10000 AS sender, n % 4000 AS conversation, now() AS time, \
          'This is message ' || n || ' about order ' || left(md5(n::text), 16) || ', as long as a line of chat.' AS text \
          FROM generate_series(1::bigint, {messages}) AS n"
     );
     let script = r#"psql -qc "$1" -c 'VACUUM FREEZE' && began=$(date +%s%N) && pg_dump -f "$2" && echo "took $(($(date +%s%N) - began))""#;
-    let (folder, mut command) = (tempfile::tempdir()?, Command::new("pg_virtualenv"));
+    let mut command = Command::new("pg_virtualenv");
     command
         .args(["sh", "-ec", script, "sh", &table])
         .arg(folder.path().join("dump.sql"));

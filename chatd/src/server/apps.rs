@@ -251,6 +251,7 @@ impl Apps {
         tokio::spawn(watchdog.task("API keys", Arc::clone(&keys).follow(caller.clone())));
         let router = api::router(Arc::new(Api {
             memory: api::MemoryPools::new(api_bytes),
+            imported_pages: tokio::sync::Semaphore::new(super::threads::shards(settings)),
             caller,
             eraser,
             soft_delete: crate::object_storage::backup::soft_delete::SoftDelete::of(settings)?,

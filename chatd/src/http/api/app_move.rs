@@ -18,7 +18,7 @@ use utoipa_axum::router::OpenApiRouter;
 use super::error::Error;
 use super::input::Context;
 use super::state::Api;
-use crate::shards::removals::UNRECORDED;
+use crate::shards::{caller::unexpected, priority, removals::UNRECORDED};
 use crate::workers::erasure::Eraser;
 
 pub(super) fn routes() -> OpenApiRouter<Arc<Api>> {
@@ -78,10 +78,16 @@ where
 
 type Mover = Move<Eraser>;
 
-/// Runs work on a page that would hold up the other requests of this thread.
+/// Runs work on a page that would hold up other requests. It gets a new thread, because none can regain its priority.
 async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
-    let done = tokio::task::spawn_blocking(work).await;
-    Ok(done.map_err(|_| crate::shards::caller::unexpected())?)
+    let (finish, done) = tokio::sync::oneshot::channel();
+    let run = move || {
+        priority::lower(priority::SEARCH);
+        drop(finish.send(work()));
+    };
+    let thread = std::thread::Builder::new().name("move".into());
+    thread.spawn(run).map_err(|_| unexpected())?;
+    Ok(done.await.map_err(|_| unexpected())?)
 }

@@ -34,6 +34,8 @@ pub(crate) struct Api {
     pub allow_plain: bool,
     pub metrics: Arc<Metrics>,
     pub memory: MemoryPools,
+    /// One permit for each shard thread. An import would otherwise queue several long commands ahead of every send.
+    pub imported_pages: Semaphore,
     /// The limit of `api.requests_per_second`.
     pub rate_limiter: AppRateLimiter,
     pub backends: Arc<Backends>,

@@ -25,8 +25,6 @@ use crate::shards::caller::unexpected;
 use crate::workers::app_json::Id;
 use crate::workers::{apps, webhooks::subscriptions};
 
-const ZSTD_LEVEL: i32 = -3;
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Begin {
@@ -158,10 +156,7 @@ fn write_page(app: &str, page: CutPage, names: &BTreeMap<u64, String>) -> std::i
     );
     let rows = match page.rows.sections.is_empty() {
         true => None,
-        false => {
-            let packed = zstd::bulk::compress(&page.rows.encode_to_vec(), ZSTD_LEVEL)?;
-            Some(BASE64_STANDARD.encode(packed))
-        }
+        false => Some(BASE64_STANDARD.encode(zstd::bulk::compress(&page.rows.encode_to_vec(), 1)?)),
     };
     let files = page.files.iter().map(|it| {
         json!({"address": it.address().to_string(), "name": it.name, "mime_type": it.mime_type, "size_bytes": it.size_bytes})
