@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use attacks::{ATTACKS, Attack, Attacker, Counters};
-use chat_wire::frame::target;
+use chat_wire::frame::{Body, Credit, Lane, target};
 use hdrhistogram::Histogram;
 
 use crate::{
@@ -36,6 +36,7 @@ const BYSTANDERS: usize = 4;
 /// Time between two messages of one bystander: a fifth of what it may send.
 const PACE: Duration = Duration::from_millis(50);
 const TEXT_BYTES: usize = 300;
+const CREDIT_EVERY: u32 = 32;
 /// The attack runs for so long before it is measured.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// How often the node's memory is looked at.
@@ -278,8 +279,12 @@ async fn bystander(
         answer
             .await
             .context("a bystander got no answer within a minute")??;
-        // Own copies are events too: what was seen is credited.
-        link.flush().await?;
+        // Each send has its own copy, and a session that never grants credit is closed.
+        if req % CREDIT_EVERY == 0 {
+            let (lane, n) = (Lane::Events.into(), CREDIT_EVERY);
+            link.queue(&Body::Credit(Credit { lane, n }).into());
+            link.flush().await?;
+        }
         times.record(u64::try_from(due.elapsed().as_micros())?.max(1))?;
         due += PACE;
     }
