@@ -32,6 +32,8 @@ use crate::workers::erasure::SERVER_NAME;
 
 /// The time in which every node closes the sessions of a suspended app.
 const SUSPENSION_SPREADS: Duration = Duration::from_secs(2);
+/// A page waits this long for its turn. One that takes longer is deleting inboxes, and mostly waits itself.
+const LONGEST_TURN: Duration = Duration::from_secs(1);
 /// No page of an export is longer.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 
@@ -260,7 +262,7 @@ pub(super) async fn rows(
         .ok()
     };
     let page = &in_background(decode).await?.ok_or_else(damaged)?;
-    let _turn = context.api.imported_pages.acquire().await;
+    let _turn = tokio::time::timeout(LONGEST_TURN, context.api.imported_pages.acquire()).await;
     run(&context, context.id("export")?, |it| async move {
         it.store(page.clone()).await
     })
