@@ -28,7 +28,7 @@ pub(crate) struct Consent {
     /// Let a file of `chatctl export` replace the users and groups that were written to in this cluster, with what was written.
     #[arg(long)]
     replace: bool,
-    /// Let a whole export bring back the users and messages that were erased in this cluster before it was made.
+    /// Let a whole export bring back the users and messages that were erased in this cluster before it was made. It stores the whole app anew.
     #[arg(long)]
     restore_erased: bool,
 }

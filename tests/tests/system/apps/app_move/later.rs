@@ -119,7 +119,7 @@ fn an_erasure_with_messages_outlasts_a_source_that_has_kept_them() {
             .contains("secret")
     );
     until("the disks are purged", || {
-        new.api.all("/erasures")[0]["stage"] == "purged"
+        new.api.all("/erasures")[0]["purged_ms"].is_u64()
     });
     new.chatctl(&["import", later, "--replace", "--restore-erased"]);
     assert!(

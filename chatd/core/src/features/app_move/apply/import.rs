@@ -76,7 +76,11 @@ pub(super) fn check_erasure_covered(
 ) -> Stepped<()> {
     let is_weaker =
         source.map(|it| it.covers_messages_through()) < here.map(|it| it.promised_through());
-    if is_weaker && !import.lock.as_ref().is_some_and(|it| it.restores_erased) {
+    let has_account_again = (here.zip(source))
+        .is_some_and(|(here, it)| here.erasure > it.erasure && it.taken_after == it.erasure);
+    if (is_weaker || has_account_again)
+        && !import.lock.as_ref().is_some_and(|it| it.restores_erased)
+    {
         let undone = "the export has data that this cluster has erased: erase that user in the source too and export again, or add --restore-erased";
         return refuse(Code::Conflict, undone);
     }
