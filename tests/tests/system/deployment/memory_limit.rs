@@ -218,10 +218,13 @@ fn a_wal_from_a_larger_limit_is_refused_with_the_limit_that_replays_it() -> Resu
             Ok((1.0..3e7).contains(&node.metric("chatd_memory_part_bytes{part=\"logs\"}")?))
         })?;
         for user in 0..32 {
-            assert_eq!(
-                call(api, "GET", &format!("users/user{user}/unread"), "")?.1["messages"],
-                24
-            );
+            // The node refuses reads until the overload monitor sees that the replay's memory is free.
+            node.wait_until(TIMEOUT, |_| {
+                let (status, unread) = call(api, "GET", &format!("users/user{user}/unread"), "")?;
+                let is_refused = matches!(status, 429 | 503);
+                assert!(is_refused || unread["messages"] == 24, "{unread}");
+                Ok(!is_refused)
+            })?;
         }
         node.terminate()?;
     }
