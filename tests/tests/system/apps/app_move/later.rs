@@ -144,7 +144,7 @@ fn the_erasure_of_a_user_whom_the_source_lacks_stops_no_import() {
 }
 
 #[test]
-fn a_shard_keeps_an_erasure_whose_inbox_an_import_has_discarded() {
+fn an_erasure_outlasts_an_import_that_discards_the_new_account_of_its_name() {
     let (old, new) = (Side::start(&[]), Side::start(&[]));
     old.api.put("/users/bob", json!({}));
     new.api.put("/users/ann", json!({}));
@@ -155,9 +155,33 @@ fn a_shard_keeps_an_erasure_whose_inbox_an_import_has_discarded() {
     new.chatctl(&["import", &old.export("first.jsonl", &[]), "--replace"]);
     old.api.post("/messages", message("ann", "bob", "hello"));
     let later = &old.export("later.jsonl", &[]);
-    new.refuses(&["import", later], "data that this cluster has erased");
+    new.refuses(&["import", later], "--restore-erased");
     new.chatctl(&["import", later, "--restore-erased"]);
     new.assert_shows(&old);
+}
+
+#[test]
+fn a_shard_refuses_an_erased_account_without_the_check_of_chatctl() {
+    for was_erased_in_source in [false, true] {
+        let (old, new) = (Side::start(&[]), Side::start(&[]));
+        old.api.put("/users/ann", json!({}));
+        if was_erased_in_source {
+            old.erase("ann", true);
+            until("the name is free", || {
+                old.api.call("PUT", "/users/ann", &json!({})).0 == 200
+            });
+        }
+        new.api.put("/users/ann", json!({}));
+        new.erase("ann", false);
+        let file = fs::read_to_string(old.export("app.jsonl", &[])).unwrap();
+        let lines = Vec::from_iter(file.lines().map(|it| it.parse::<Value>().unwrap()));
+        let lock = json!({"step": "lock", "cut": lines[0]["cut"]});
+        let export = new.api.post("/move/import", lock);
+        let rows = lines.iter().find(|it| it["type"] == "rows").unwrap();
+        let path = format!("/move/import/{}/rows", text(&export));
+        let refusal = new.api.call("POST", &path, rows).1.to_string();
+        assert!(refusal.contains("this cluster has erased"), "{refusal}");
+    }
 }
 
 #[test]
