@@ -113,7 +113,7 @@ pub(crate) fn query(
 pub(crate) fn needs_sweep(store: &impl ReadRows, expired_ms: u64) -> Result<bool, Unreadable> {
     for range in [
         copies_through(progress(store)?.expired_through, 1),
-        found_until(expired_ms, 1),
+        found_until(store, expired_ms, 1)?,
         first_release(),
         unused_until(expired_ms.max(ENDED_MS), 1),
     ] {

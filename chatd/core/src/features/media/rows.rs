@@ -7,13 +7,14 @@ use chat_proto::{
 };
 use prost::Message;
 
-use crate::replication::store::{Key, Range};
+use crate::replication::store::{Key, Range, Unreadable};
 use crate::schema::command::file_references::{FoundUse, Referrer};
 use crate::schema::command::media::{ENDED_MS, MediaFile, MediaState};
+use crate::schema::rows::app_move::Moves;
 use crate::schema::rows::family::{
     FILE, FILE_COPY, FILE_REFERENCE, FILE_REFERRER, FILE_RELEASE, MEDIA_REMOVAL, MEDIA_USAGE,
 };
-use crate::schema::rows::keys;
+use crate::schema::rows::keys::{self, Values};
 
 /// The value of a removal row, which names its file.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -202,11 +203,18 @@ pub(crate) fn found_key(found: &FoundUse) -> Key {
     keys::of_shard(FILE_COPY, &[USED + found.stored_ms, version, home, sender])
 }
 
-/// The first such copies that were stored up to a time.
-pub(crate) fn found_until(ms: u64, limit: usize) -> Range {
-    let last = [USED + ms.min(USED - 1), u64::MAX, u64::MAX, u64::MAX];
-    let [from, to] = [[USED, 0, 0, 0], last].map(|it| keys::of_shard(FILE_COPY, &it));
-    keys::headers(from, to, limit)
+/// The first such copies that were stored up to a time. An import lists ended messages under the time 0. That time is skipped
+/// during an import, because a file that arrives after its reference has ended would never be removed.
+pub(crate) fn found_until(rows: &impl Values, ms: u64, limit: usize) -> Result<Range, Unreadable> {
+    let first_ms = u64::from(!Moves::load(rows)?.locked.is_empty());
+    let last = [
+        USED + ms.clamp(first_ms, USED - 1),
+        u64::MAX,
+        u64::MAX,
+        u64::MAX,
+    ];
+    let [from, to] = [[USED + first_ms, 0, 0, 0], last].map(|it| keys::of_shard(FILE_COPY, &it));
+    Ok(keys::headers(from, to, limit))
 }
 
 pub(crate) fn reference_key(address: Address, referrer: &Referrer) -> Key {

@@ -88,7 +88,7 @@ fn expiry_key(referrer: Referrer, row: &Referred) -> Key {
 }
 
 /// Stores a referrer as the scan would have found it, because its copies are in other runs than at the source. One
-/// with the `position` 0 ends at the next sweep.
+/// with the `position` 0 ends at the first sweep after the import.
 pub(crate) fn put_referrer(
     shard: &View<'_>,
     key: &Key,

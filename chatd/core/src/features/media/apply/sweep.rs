@@ -48,7 +48,7 @@ fn report_expired_copies(shard: &View<'_>, expired_ms: u64, changes: &mut Change
     let mut entries = Vec::new();
     let mut expired = shard.range(&copies_through(progress(shard)?.expired_through, PAGE))?;
     if expired.is_empty() {
-        expired = shard.range(&found_until(expired_ms, PAGE))?;
+        expired = shard.range(&found_until(shard, expired_ms, PAGE)?)?;
     }
     for (key, row) in expired {
         let copy: CopyGone = keys::decode(&key, &row)?;

@@ -1,6 +1,7 @@
 //! Tests that a file lives exactly as long as something names it.
 
 mod earlier;
+mod moved;
 
 use chat_proto::{limits::NAMED_FILES, media::PATH};
 use proptest::prelude::*;
