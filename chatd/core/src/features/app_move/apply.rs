@@ -95,7 +95,11 @@ pub(crate) fn flush(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     let mut moves = old.clone();
     moves.exports.retain(|it| it.is_live(shard.context.ts_ms));
     for export in moves.exports.iter_mut().filter(|it| it.wants_flush) {
-        export.expired_through = progress::progress(shard)?.expired_through;
+        let expired_through = progress::progress(shard)?.expired_through;
+        // An import cannot remove single events, so it needs the whole of each inbox that may have lost some.
+        if export.expired_through != expired_through {
+            (export.since, export.expired_through) = (0, expired_through);
+        }
         (export.position, export.wants_flush) = (position - 1, false);
     }
     // After a split, both halves have the list.

@@ -94,13 +94,10 @@ impl<C: Service> Move<C> {
         for state in self.cluster.all(flushes).await {
             let state = state?;
             let export = state.export.ok_or_else(no_such_export)?;
-            if base.id != 0 && export.expired_through > export.since {
-                let gap = "retention has deleted messages that are newer than the earlier export: export the whole app";
-                return Err(Refusal::new(Code::Conflict, gap));
-            }
             generations.insert(export.generation);
             (cut.generation, cut.doublings) = (export.generation, state.doublings);
             cut.positions.push(export.position);
+            cut.expired_through.push(export.expired_through);
             cut.highest_id = cut.highest_id.max(state.highest_id);
             cut.has_expired |= export.expired_through > 0;
         }

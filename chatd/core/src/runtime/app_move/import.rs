@@ -10,7 +10,7 @@ use chat_proto::{
 };
 
 use super::Move;
-use crate::features::app_move::read::{MAX_DISCARDED, no_such_import};
+use crate::features::app_move::read::{MAX_DISCARDED, no_such_import, outdated_export};
 use crate::features::erasure::procedure::drain;
 use crate::rpc::service::app_move::{Changed, MoveReply, RowPage};
 use crate::runtime::file_sweep::Service;
@@ -92,9 +92,7 @@ impl<C: Service> Move<C> {
         }
         let is_same_source = earlier.source == cut.generation;
         if is_same_source && cut.id < earlier.begun {
-            return conflict(
-                "a later export of this app was imported already, and this one would undo it",
-            );
+            return Err(outdated_export());
         }
         if cut.base != 0 && !(is_same_source && earlier.finished >= cut.base) {
             return conflict(
@@ -107,6 +105,7 @@ impl<C: Service> Move<C> {
     /// Refuses the app's commands in every shard. Returns whether it has users, who may be connected.
     pub async fn lock(&self, mut lock: Lock) -> Result<bool, Refusal> {
         lock.cut.positions.clear();
+        lock.cut.expired_through.clear();
         let replies = self.step_everywhere(MoveStep::Lock(lock)).await?;
         Ok(replies.iter().any(|it| it.has_users))
     }

@@ -47,10 +47,10 @@ pub struct OpenExport {
     /// The export has the runs up to this log index. It is 0 before the flush.
     #[prost(uint64, tag = "7")]
     pub(crate) position: u64,
-    /// An earlier export has the history up to this log index.
+    /// An earlier export has the history up to this log index. It is 0 if the export has the shard's whole history.
     #[prost(uint64, tag = "8")]
     pub(crate) since: u64,
-    /// The retention low-water mark at the cut.
+    /// The retention low-water mark at the cut. Before the flush, it is that of the earlier export.
     #[prost(uint64, tag = "9")]
     pub(crate) expired_through: u64,
 }
@@ -107,12 +107,15 @@ pub struct ExportCut {
     /// Whether retention has taken messages from any shard.
     #[prost(bool, tag = "7")]
     pub has_expired: bool,
+    /// The retention low-water mark of each data shard.
+    #[prost(uint64, repeated, tag = "8")]
+    pub expired_through: Vec<u64>,
 }
 
 /// An import that is under way.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Lock {
-    /// The export, without its positions.
+    /// The export, without the log indexes of its shards.
     #[prost(message, required, tag = "1")]
     pub cut: ExportCut,
     /// Whether the app was not suspended before the import.
@@ -166,9 +169,6 @@ pub(crate) struct Origin {
     /// The generation of the source.
     #[prost(uint32, tag = "2")]
     pub(crate) source: u32,
-    /// The log index there of the last cut whose rows have all arrived, or 0.
-    #[prost(uint64, tag = "3")]
-    pub(crate) source_position: u64,
     /// The log index of the first import here.
     #[prost(uint64, tag = "4")]
     pub(crate) position: u64,
@@ -184,6 +184,9 @@ pub(crate) struct Origin {
     /// When those arrived, in ms since 1970.
     #[prost(uint64, tag = "8")]
     pub(crate) imported_ms: u64,
+    /// The retention low-water mark there at that cut.
+    #[prost(uint64, tag = "9")]
+    pub(crate) expired_through: u64,
 }
 
 impl Origin {

@@ -57,6 +57,49 @@ fn files_move_with_their_contents_and_end_with_a_later_export() {
 }
 
 #[test]
+fn a_later_export_removes_what_has_expired_and_keeps_the_rest() {
+    let old = Side::start(&["cluster.shards=1", "shards.flush_bytes=65536"]);
+    let new = Side::start(&["cluster.shards=2"]);
+    let shows = |side: &Side| {
+        let all = side.list("/users/cat/conversations/user:ann/messages");
+        all.to_string().contains("expires")
+    };
+    let noise = || {
+        let noise = String::from_iter((0..1_000).map(|_| format!("{:x}", rand::random::<u128>())));
+        old.api.post("/messages", message("busy", "busy", &noise));
+    };
+    // Under a limit, no merge joins the oldest message with the newest.
+    old.chatctl(&["cluster", "retention", "--size", "4Mi", "--yes"]);
+    old.api.post("/messages", message("ann", "cat", "expires"));
+    (0..100).for_each(|_| noise());
+    let (url, contents) = send(&old, "kept.txt", 12);
+    let first = &old.export("first.jsonl", &[]);
+    new.chatctl(&["import", first]);
+    assert!(shows(&new));
+
+    old.chatctl(&["cluster", "retention", "--size", "1Mi", "--yes"]);
+    until("the oldest message expires", || !shows(&old));
+    // An expiry may follow the first of these changes in the shard's log, but not the second.
+    for size in ["1Ti", "off"] {
+        old.chatctl(&["cluster", "retention", "--size", size, "--yes"]);
+    }
+    let second = &old.export("second.jsonl", &["--since", first]);
+    new.chatctl(&["import", second]);
+    assert!(!shows(&new));
+    new.assert_shows(&old);
+    assert_eq!(download(&new, &url), Some(contents));
+
+    old.api.post("/messages", message("ann", "cat", "new"));
+    let third = &old.path("third.jsonl");
+    assert_eq!(
+        old.json(&["export", third, "--since", second])["messages"],
+        1
+    );
+    new.chatctl(&["import", third]);
+    new.assert_shows(&old);
+}
+
+#[test]
 fn files_move_into_a_bucket_and_out_of_it() {
     let Some(s3) = chat_tests::s3::S3Server::start() else {
         return;

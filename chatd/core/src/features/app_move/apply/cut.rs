@@ -45,22 +45,25 @@ pub(super) fn pause(
         return refuse(Code::Conflict, early);
     }
     let generation = shard.settings().map_or(0, |it| it.generation);
+    let (since, expired_through) = find_base(shard, base, generation)?;
     moves.exports.push(OpenExport {
         app: of.app,
         id: of.export,
         generation,
         renewed_ms: now_ms,
         is_paused: true,
-        since: find_since(shard, base, generation)?,
+        since,
+        expired_through,
         ..OpenExport::default()
     });
     Ok(())
 }
 
-/// This shard's log index in an earlier cut, or 0 without one. A child continues the log indexes of its parent.
-fn find_since(shard: &View<'_>, base: &ExportCut, generation: u32) -> Stepped<u64> {
+/// This shard's log index and retention low-water mark in an earlier cut, or zeros without one. A child continues the log
+/// indexes of its parent.
+fn find_base(shard: &View<'_>, base: &ExportCut, generation: u32) -> Stepped<(u64, u64)> {
     if base.id == 0 {
-        return Ok(0);
+        return Ok((0, 0));
     }
     let map = shard.map();
     let count = (base.doublings <= map.doublings()).then(|| map.initial_count() << base.doublings);
@@ -72,7 +75,9 @@ fn find_since(shard: &View<'_>, base: &ExportCut, generation: u32) -> Stepped<u6
     };
     let first = InboxKey(*map.keys_of(shard.context.shard).start());
     let ancestor = ShardMap::new(count, base.doublings).shard_of(first);
-    Ok(base.positions[usize::from(ancestor.0) - 1])
+    let at = usize::from(ancestor.0) - 1;
+    let expired_through = base.expired_through.get(at).copied().unwrap_or(0);
+    Ok((base.positions[at], expired_through))
 }
 
 fn find<'a>(

@@ -98,6 +98,7 @@ pub(super) fn begin_change(
         source: cut.generation,
         begun: cut.id,
         // An import of the whole history may discard any inbox, which no later export could then complete.
+        // Any other import discards only inboxes that each later export has whole.
         finished: if cut.base == 0 { 0 } else { old.finished },
         has_changed: true,
         ..old.clone()

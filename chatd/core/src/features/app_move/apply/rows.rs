@@ -8,6 +8,7 @@ use logstore_types::key::Shape;
 use super::Subject;
 use super::derived::{self, damaged, decode};
 use super::import::{check_erasure_covered, check_erasure_stays};
+use crate::features::app_move::read::outdated_export;
 use crate::features::app_move::stages::{self, is_carried};
 use crate::replication::store::{BodyRef, Key, Row};
 use crate::rpc::service::app_move::{Changed, MoveReply};
@@ -53,14 +54,10 @@ pub(super) fn store(
         let inbox = InboxKey(section.inbox);
         let (from, to) = check_bounds(of, section)?;
         let rows = unpack(shard, of, section, (from, to), &mut offset)?;
-        let is_last = to == stages::bounds(Stage::Referrers, of.app, inbox, false).1;
         if let Some(origin) = origins
             .get_mut(&inbox)
-            .filter(|_| is_last || section.stage() == Stage::State)
+            .filter(|_| section.stage() == Stage::State)
         {
-            if is_last {
-                origin.source_position = origin.opened_position;
-            }
             for (key, row, _) in &rows {
                 match key.family {
                     family::HEAD => origin.seq = decode::<Head>(row)?.seq,
@@ -109,6 +106,12 @@ fn open(
     {
         return Err(damaged());
     }
+    // A clock can give an earlier cut the higher id, and its export may lack the history that it would discard.
+    let is_later =
+        |it: &Origin| it.source == source && it.expired_through > opening.expired_through;
+    if old.as_ref().is_some_and(is_later) {
+        return Err(outdated_export().into());
+    }
     let stored = InboxMask {
         erased: shard.load(&erasure::erased_key(inbox))?,
         deleted: shard.load(&deleted_key(GroupId(mask.group)))?,
@@ -118,14 +121,11 @@ fn open(
     check_erasure_stays(shard, of, inbox, erasure)?;
     let import: AppImport = shard.load(&AppImport::key(of.app))?.unwrap_or_default();
     check_erasure_covered(&import, stored.erased, mask.erased)?;
-    // A whole export can also take away the events that have expired in the source, and replace those that a purge has emptied.
-    let may_differ = (import.lock)
-        .is_some_and(|it| it.cut.base == 0 && (opening.expired_through > 0 || it.restores_erased));
-    // Retention in the source may have taken an event or a deletion that the last import lacks.
+    let restores_erased = import.lock.is_some_and(|it| it.restores_erased);
+    // The inbox is stored anew to lose the events that have expired in the source, or to regain those that a purge has emptied here.
     let continues = |old: &Origin| {
-        (old.source, old.erasure) == (source, erasure)
-            && (opening.position == old.opened_position
-                || !may_differ && opening.expired_through <= old.source_position)
+        (old.source, old.erasure, old.expired_through) == (source, erasure, opening.expired_through)
+            && (opening.position == old.opened_position || !restores_erased)
     };
     let any = keys::headers(Key::first(inbox.0, 0), Key::last(inbox.0, u8::MAX), 1);
     if !old.as_ref().is_some_and(continues) && !shard.range(&any)?.is_empty() {
@@ -143,7 +143,7 @@ fn open(
     Ok(Origin {
         app: of.name.to_owned(),
         source,
-        source_position: old.as_ref().map_or(0, |it| it.source_position),
+        expired_through: opening.expired_through,
         opened_position: opening.position,
         imported_ms: shard.context.ts_ms,
         position: old

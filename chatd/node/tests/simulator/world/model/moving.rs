@@ -206,7 +206,6 @@ impl<'a> Play<'a> {
         self.open();
         let [early, late] = [(); 2].map(|()| 1 + self.chance.index(EXTRA_STEPS));
         self.take_until(STEPS_BEFORE_EXPORT + early);
-        let noted = self.log.borrow().len();
         let (first, first_model) = self.export_first();
         let doublings = cluster.world().scenario.doublings;
         (0..doublings).for_each(|_| self.take_with_doubling());
@@ -214,14 +213,8 @@ impl<'a> Play<'a> {
         self.prepare_export();
         // The queues do not move, so the first cluster sends the notifications that it owes.
         cluster.run(0, self.await_pushes());
-        // An export of changes does not remove what has expired in the first cluster.
-        let has_expired = (self.log.borrow()[noted..].iter()).any(|it| it.0.starts_with("expire"));
-        let sequel = match has_expired {
-            true => self.chance.pick(&[Whole, Rehearsal]),
-            false => self
-                .chance
-                .pick(&[Changes, Changes, Changes, Whole, Rehearsal]),
-        };
+        let sequels = [Changes, Changes, Changes, Whole, Rehearsal];
+        let sequel = self.chance.pick(&sequels);
         self.note(format!("the sequel is {sequel:?}"));
         let owed = cluster.run(0, self.read_at_rest());
         let export = |it: &Export| self.export_app(it.app, (sequel == Changes).then_some(it));
