@@ -130,12 +130,9 @@ async fn move_app(plan: &Plan, messages: u64) -> Result<[Cost; 2]> {
     }
     drop(source);
     let (target, api) = start().await?;
-    let import = measure(
-        &target,
-        chatctl(target.chatctl()?, "import", &api, file),
-        messages,
-    )
-    .await?;
+    let mut command = chatctl(target.chatctl()?, "import", &api, file);
+    command.arg("--trust-file");
+    let import = measure(&target, command, messages).await?;
     let against_live = messages as f64 / import.seconds / live_rate;
     Threshold::at_least("import against live sends", "×", (1.0, 2.0)).print(&[against_live]);
     for (name, cost) in [("export", &export), ("import", &import)] {

@@ -1,6 +1,6 @@
 //! Reads and changes the apps' policies, and enforces an operator's limits on this node.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::base::level::Feature;
@@ -39,6 +39,31 @@ pub(crate) async fn change(caller: &Caller, change: PolicyChange) -> Result<Poli
         .buffer_unordered(SHARDS_AT_ONCE);
     all.try_collect::<()>().await?;
     Ok(policy)
+}
+
+/// The names of the apps that have users or groups.
+pub(crate) async fn names(caller: &Caller) -> Result<BTreeSet<String>, Refusal> {
+    let shards = Vec::from_iter(caller.map().shards());
+    let of_shards = stream::iter(shards).map(|it| names_in(caller, it));
+    let all = of_shards
+        .buffer_unordered(SHARDS_AT_ONCE)
+        .try_concat()
+        .await?;
+    Ok(BTreeSet::from_iter(all))
+}
+
+async fn names_in(caller: &Caller, shard: ShardId) -> Result<Vec<String>, Refusal> {
+    let (mut all, mut page) = (Vec::new(), Some(0));
+    while let Some(from) = page {
+        let Reply::Apps { names, next } =
+            caller.call(shard, Call::Read(Query::Apps { from })).await?
+        else {
+            return Err(unexpected());
+        };
+        all.extend(names);
+        page = next;
+    }
+    Ok(all)
 }
 
 /// The policy of the app with this hash.

@@ -23,8 +23,8 @@ pub const API_SCOPES: [&str; 11] = [
 pub const MODERATION_SCOPE: &str = "moderation";
 
 /// The scopes of `chatctl export`, and of `chatctl import` of its file. The first reads all data of an app and makes every
-/// shard flush. The second writes rows that no shard can check completely. A key has them only by name.
-pub const MOVE_SCOPES: [&str; 2] = ["app:export", "app:import"];
+/// shard flush. The second writes rows that no shard can check completely, so it reaches every app, like a restore. A key has them only by name.
+pub const MOVE_SCOPES: [&str; 2] = ["app:export", "cluster:import"];
 
 /// The request to create a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]

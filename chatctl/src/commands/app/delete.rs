@@ -72,7 +72,7 @@ pub(super) async fn run(global: &Global, admin: &Admin, options: Options) -> Res
     let scopes = if dry_run {
         "users:read,groups:read,messages:read,webhooks:read"
     } else {
-        "all,app:import"
+        "all,cluster:import"
     };
     let mut request = ApiKeyRequest {
         app: app.clone(),

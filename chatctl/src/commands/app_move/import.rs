@@ -31,6 +31,9 @@ pub(crate) struct Consent {
     /// Let a whole export bring back the users and messages that were erased in this cluster before it was made. It stores the whole app anew.
     #[arg(long)]
     restore_erased: bool,
+    /// Import a file of `chatctl export` into a cluster with other apps. A forged file can reach those, so it must come from people whom you trust with them.
+    #[arg(long)]
+    trust_file: bool,
 }
 
 /// The steps of one import. Without an export's cut, they remove an unfinished import.
@@ -45,6 +48,7 @@ struct Target {
     /// Whether only the last step is missing.
     is_stored: bool,
     stores_files: bool,
+    has_other_apps: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -123,6 +127,17 @@ fn check_losses(losses: &Counts, consent: Consent, dry_run: bool) -> Result<(), 
     .hint("add --accept-losses to import the rest"))
 }
 
+/// Stops at a file that could reach other apps, because the shards cannot check what its rows name.
+fn check_trust(target: &Target, consent: Consent) -> Result<(), Failure> {
+    if !target.has_other_apps || consent.trust_file {
+        return Ok(());
+    }
+    let cause = "this cluster has other apps, which a forged export could read, change or stop";
+    Err(Failure::new(FAILED, cause).hint(
+        "add --trust-file if you trust the old cluster's operators and everybody who has had the file; otherwise remove its lines of the types export, rows, file and end, and import its records, which lack the ids, join times, sanctions, blocks, account data, files and encrypted conversations",
+    ))
+}
+
 /// Checks an export for an app of another name, which can only take its records, because all ids follow from that name.
 pub(crate) fn check_records(
     path: &Path,
@@ -161,6 +176,7 @@ pub(crate) async fn run(
         cut: Some(&header.cut),
     };
     let target: Target = parse(&steps.take(json!({"step": "check"})).await?)?;
+    check_trust(&target, consent)?;
     let mut totals = file::verify(path)?;
     if !target.stores_files
         && let Some(files) = totals.counts.remove("files")
@@ -330,7 +346,9 @@ async fn upload(
 
 /// Whether the node, or the one that has made the key, is below feature level 7.
 fn cannot_move(failure: &Failure) -> bool {
-    failure.is_unsupported || failure.is_missing || failure.message().contains("scope app:import")
+    failure.is_unsupported
+        || failure.is_missing
+        || failure.message().contains("scope cluster:import")
 }
 
 /// Removes what an unfinished import has stored, if there is one. Its app takes no other deletion.

@@ -36,7 +36,7 @@ pub(super) const USERS_EXPORT: usize = 9;
 pub(super) const USERS_ERASE: usize = 10;
 // These continue with `MOVE_SCOPES`.
 pub(super) const APP_EXPORT: usize = 11;
-pub(super) const APP_IMPORT: usize = 12;
+pub(super) const CLUSTER_IMPORT: usize = 12;
 
 /// Whether the scope `moderation` opens a route. None of them sends as a user, or reads a conversation without a report.
 pub(super) fn is_for_moderators(method: &str, path: &str) -> bool {

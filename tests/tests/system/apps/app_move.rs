@@ -286,7 +286,7 @@ fn a_changed_or_cut_file_and_a_key_without_the_scope_import_nothing() {
             "export",
             &old.path("no.jsonl"),
             "--api-key",
-            text(&key_with(&old, "all,app:import")),
+            text(&key_with(&old, "all,cluster:import")),
         ],
         "app:export",
     );
@@ -303,16 +303,47 @@ fn a_changed_or_cut_file_and_a_key_without_the_scope_import_nothing() {
             "--api-key",
             text(&key_with(&new, "all,app:export")),
         ],
-        "app:import",
+        "cluster:import",
     );
     assert_eq!(new.list("/users"), json!([]));
     new.chatctl(&[
         "import",
         path,
         "--api-key",
-        text(&key_with(&new, "app:import")),
+        text(&key_with(&new, "cluster:import")),
     ]);
     new.assert_shows(&old);
+}
+
+#[test]
+fn a_cluster_with_another_app_takes_only_the_records_of_a_file_that_nobody_trusts() {
+    let old = Side::start(&[]);
+    old.api.post("/messages", message("ann", "bob", "hello"));
+    let path = &old.export("app.jsonl", &[]);
+    let new = Side::start(&[]);
+    let other = Api {
+        app: "other".into(),
+        ..new.api.clone()
+    };
+    other.put("/users/eve", json!({}));
+    new.refuses(&["import", path], "--trust-file");
+    assert_eq!(new.list("/users"), json!([]));
+
+    let (whole, records) = (fs::read_to_string(path).unwrap(), new.path("records.jsonl"));
+    let is_record = |line: &&str| {
+        let line: Value = line.parse().unwrap();
+        !["export", "rows", "file", "end"].contains(&text(&line["type"]))
+    };
+    fs::write(
+        &records,
+        Vec::from_iter(whole.lines().filter(is_record)).join("\n"),
+    )
+    .unwrap();
+    assert_eq!(new.json(&["import", &records])["messages"], 1);
+
+    new.chatctl(&["import", path, "--replace", "--trust-file"]);
+    new.assert_shows(&old);
+    other.get("/users/eve");
 }
 
 #[test]

@@ -11,7 +11,6 @@ use chatd_core::rpc::service::{Call, Query, Reply};
 use chatd_core::schema::command::permissions::PolicyChange;
 use chatd_core::schema::{rows::policy, settings::subscription::Subscription};
 use chatd_core::session::check_name;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::api_keys::{caller, refused};
 use super::body::invalid;
@@ -40,14 +39,8 @@ pub(super) async fn list_apps(State(admin): State<Arc<Admin>>) -> Result<Json<Ap
 async fn read(caller: Caller) -> Result<BTreeMap<String, App>, Refusal> {
     caller.check_feature(Feature::Backend)?;
     let mut all = BTreeMap::<String, App>::new();
-    let shards = stream::iter(Vec::from_iter(caller.map().shards()));
-    let mut parts = shards
-        .map(|it| names(&caller, it))
-        .buffer_unordered(apps::SHARDS_AT_ONCE);
-    while let Some(names) = parts.try_next().await? {
-        names
-            .into_iter()
-            .for_each(|it| all.entry(it).or_default().has_data = true);
+    for name in apps::names(&caller).await? {
+        all.entry(name).or_default().has_data = true;
     }
     for query in [Query::ApiKeys(None), Query::Endpoints] {
         match caller.call(SYSTEM, Call::Read(query)).await? {
@@ -69,20 +62,6 @@ async fn read(caller: Caller) -> Result<BTreeMap<String, App>, Refusal> {
             let app = all.entry(limits.name.clone()).or_default();
             (app.suspended, app.sends_per_second) = (limits.suspended(), limits.sends_per_second());
         }
-    }
-    Ok(all)
-}
-
-async fn names(caller: &Caller, shard: ShardId) -> Result<Vec<String>, Refusal> {
-    let (mut all, mut page) = (Vec::new(), Some(0));
-    while let Some(from) = page {
-        let Reply::Apps { names, next } =
-            caller.call(shard, Call::Read(Query::Apps { from })).await?
-        else {
-            return Err(unexpected());
-        };
-        all.extend(names);
-        page = next;
     }
     Ok(all)
 }

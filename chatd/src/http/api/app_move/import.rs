@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use super::export::{Rights, own_file};
 use super::{Mover, Token, in_background, run};
 use crate::base::clock;
-use crate::http::api::access::{APP_IMPORT, Access};
+use crate::http::api::access::{Access, CLUSTER_IMPORT};
 use crate::http::api::error::Error;
 use crate::http::api::input;
 use crate::object_storage::media::moving::Arrival;
@@ -79,7 +79,7 @@ enum Step {
 }
 
 pub(super) async fn step(
-    Access(context): Access<APP_IMPORT>,
+    Access(context): Access<CLUSTER_IMPORT>,
     body: Bytes,
 ) -> Result<Json<Value>, Error> {
     let Request { cut, step } = &input::json(&body)?;
@@ -110,10 +110,12 @@ async fn take(mover: Mover, cut: Option<&ExportCut>, step: &Step) -> Result<Valu
                 None => mover.import_state().await?,
             };
             let stores_files = mover.cluster.media()?.is_on();
+            let apps = apps::names(&mover.cluster.caller).await?;
             let is_stored = mover.is_partly_unlocked().await?;
-            return Ok(
-                json!({"is_unfinished": earlier.lock.is_some(), "is_stored": is_stored, "stores_files": stores_files}),
-            );
+            return Ok(json!({
+                "is_unfinished": earlier.lock.is_some(), "is_stored": is_stored, "stores_files": stores_files,
+                "has_other_apps": apps.iter().any(|it| *it != mover.app),
+            }));
         }
         (Step::Lock { restores_erased }, Some(cut)) => {
             lock(&mover, cut, *restores_erased).await?;
@@ -249,7 +251,7 @@ fn damaged() -> Error {
 }
 
 pub(super) async fn rows(
-    Access(context): Access<APP_IMPORT>,
+    Access(context): Access<CLUSTER_IMPORT>,
     body: Bytes,
 ) -> Result<StatusCode, Error> {
     let decode = move || {
@@ -278,7 +280,7 @@ struct FileQuery {
 
 /// Returns the upload that the next piece must name, or null once the storage has the whole file.
 pub(super) async fn file(
-    Access(context): Access<APP_IMPORT>,
+    Access(context): Access<CLUSTER_IMPORT>,
     body: Bytes,
 ) -> Result<Json<Value>, Error> {
     let line: Line<'_> = serde_json::from_slice(&body).map_err(|_| damaged())?;
