@@ -34,12 +34,6 @@ pub(crate) fn no_such_import() -> Refusal {
     )
 }
 
-/// The refusal of an export whose cut precedes that of an earlier import.
-pub(crate) fn outdated_export() -> Refusal {
-    let older = "a later export of this app was imported already, and this one would undo it";
-    Refusal::new(Code::Conflict, older)
-}
-
 /// The shard's part of an export, and of the imports of the app with this hash.
 pub(crate) fn state(store: &impl ReadRows, app: u64, export: u64) -> Result<MoveReply, Unreadable> {
     let (moves, settings) = (Moves::load(store)?, current(store)?.unwrap_or_default());

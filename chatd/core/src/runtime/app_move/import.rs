@@ -10,7 +10,7 @@ use chat_proto::{
 };
 
 use super::Move;
-use crate::features::app_move::read::{MAX_DISCARDED, no_such_import, outdated_export};
+use crate::features::app_move::read::{MAX_DISCARDED, no_such_import};
 use crate::features::erasure::procedure::drain;
 use crate::rpc::service::app_move::{Changed, MoveReply, RowPage};
 use crate::runtime::file_sweep::Service;
@@ -92,7 +92,9 @@ impl<C: Service> Move<C> {
         }
         let is_same_source = earlier.source == cut.generation;
         if is_same_source && cut.id < earlier.begun {
-            return Err(outdated_export());
+            return conflict(
+                "a later export of this app was imported already, and this one would undo it",
+            );
         }
         if cut.base != 0 && !(is_same_source && earlier.finished >= cut.base) {
             return conflict(

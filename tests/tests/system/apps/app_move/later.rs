@@ -185,6 +185,26 @@ fn a_shard_refuses_an_erased_account_without_the_check_of_chatctl() {
 }
 
 #[test]
+fn a_shard_refuses_the_rows_of_an_older_export_whatever_its_id() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    old.api.put("/users/ann", json!({}));
+    let first = old.export("first.jsonl", &[]);
+    old.api.put("/users/ann/sanctions/ban", json!({}));
+    let second = old.export("second.jsonl", &[]);
+    new.chatctl(&["import", &second]);
+    let line = |path: &str, kind: &str| {
+        let file = fs::read_to_string(path).unwrap();
+        let mut lines = file.lines().map(|it| it.parse::<Value>().unwrap());
+        lines.find(|it| it["type"] == kind).unwrap()
+    };
+    let lock = json!({"step": "lock", "cut": line(&second, "export")["cut"]});
+    let export = new.api.post("/move/import", lock);
+    let path = format!("/move/import/{}/rows", text(&export));
+    let refusal = new.api.call("POST", &path, &line(&first, "rows")).1;
+    assert!(refusal.to_string().contains("a later export"), "{refusal}");
+}
+
+#[test]
 fn an_import_waits_for_an_erasure_and_undoes_it_only_on_request() {
     let (old, new) = (Side::start(&[]), Side::start(&[]));
     old.api.post("/messages", message("ann", "bob", "hello"));

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_proto::ids::{GroupId, InboxKey, UserId};
+use chat_proto::{
+    error::Code,
+    ids::{GroupId, InboxKey, UserId},
+};
 use logstore_types::key::Shape;
 
 use super::Subject;
 use super::derived::{self, damaged, decode};
 use super::import::{check_erasure_covered, check_erasure_stays};
-use crate::features::app_move::read::outdated_export;
 use crate::features::app_move::stages::{self, is_carried};
 use crate::replication::store::{BodyRef, Key, Row};
 use crate::rpc::service::app_move::{Changed, MoveReply};
@@ -19,7 +21,7 @@ use crate::schema::rows::group::{self, Group, GroupHead};
 use crate::schema::rows::keys::{self, Head, Profile, Values as _};
 use crate::schema::rows::moderation::{Reported, deleted_key};
 use crate::schema::rows::{erasure, family};
-use crate::schema::view::{Stepped, View};
+use crate::schema::view::{Stepped, View, refuse};
 use crate::shard::changes::Changes;
 
 /// A row, with the place of its body in the log.
@@ -106,11 +108,11 @@ fn open(
     {
         return Err(damaged());
     }
-    // A clock can give an earlier cut the higher id, and its export may lack the history that it would discard.
-    let is_later =
-        |it: &Origin| it.source == source && it.expired_through > opening.expired_through;
-    if old.as_ref().is_some_and(is_later) {
-        return Err(outdated_export().into());
+    // Ids follow a clock, so an older export can pass the check of its id. It may lack the history that it would replace.
+    if (old.as_ref()).is_some_and(|it| it.source == source && it.opened_position > opening.position)
+    {
+        let older = "a later export of this app was imported already: export the whole app again, and import that";
+        return refuse(Code::Conflict, older);
     }
     let stored = InboxMask {
         erased: shard.load(&erasure::erased_key(inbox))?,
