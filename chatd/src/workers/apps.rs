@@ -2,11 +2,15 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use chat_proto::{error::Refusal, ids::ShardId};
+use chat_proto::{
+    error::{Code, Refusal},
+    ids::ShardId,
+};
 use chatd_core::base::level::Feature;
 use chatd_core::rpc::service::{Call, PageFrom, Query, Reply};
 use chatd_core::schema::command::permissions::{PolicyChange, home_of};
 use chatd_core::schema::rows::{policy::Policy, queue::MAX_BATCH};
+use chatd_core::schema::settings::subscription::Subscription;
 use chatd_core::session::AppRateLimiter;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::select_ok, stream};
 use tokio::time::{sleep, timeout};
@@ -64,6 +68,27 @@ async fn names_in(caller: &Caller, shard: ShardId) -> Result<Vec<String>, Refusa
         page = next;
     }
     Ok(all)
+}
+
+/// Refuses an app whose import is unfinished, because it has only some of its rows. Every shard has the import's lock.
+pub(crate) async fn check_not_importing(caller: &Caller, app: &str) -> Result<(), Refusal> {
+    /// The first answer of these counts, so that a shard without a leader stops no request.
+    const ASKED_SHARDS: usize = 4;
+    if caller.check_feature(Feature::AppMoves).is_err() {
+        return Ok(());
+    }
+    let app = Subscription::hash_of(app);
+    let read = |shard| Box::pin(caller.call(shard, Call::Read(Query::Move { app, export: 0 })));
+    let reads = Vec::from_iter(caller.map().shards().take(ASKED_SHARDS).map(read));
+    let reply = select_ok(reads).await?.0;
+    match reply {
+        Reply::Move(state) if state.locked.contains(&app) => Err(Refusal::new(
+            Code::Conflict,
+            "the import of this app is unfinished: let `chatctl import` finish, run it again, or remove it with `chatctl app delete --yes`",
+        )),
+        Reply::Move(_) => Ok(()),
+        _ => Err(unexpected()),
+    }
 }
 
 /// The policy of the app with this hash.

@@ -18,6 +18,7 @@ use crate::base::clock;
 use crate::http::admin::port::Caller;
 use crate::http::api_key;
 use crate::shards::caller::payer::Payer;
+use crate::workers::apps;
 
 /// The key that `--dev` accepts in every app, with every scope.
 pub(super) const DEV_KEY: &str = "chatd_dev";
@@ -153,6 +154,10 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
     admitted
         .inspect_err(count)
         .map_err(|refusal| Error::rate_limited(refusal.retry_after_ms.unwrap_or(0)))?;
+    // An import suspends its app, so only a suspended app costs a read of a shard.
+    if !is_move && needs_whole_app(parts) && limiter.check_not_suspended(&context.app).is_err() {
+        Box::pin(apps::check_not_importing(&api.caller, &context.app)).await?;
+    }
     Ok(context)
 }
 
@@ -170,6 +175,12 @@ fn only_reads_or_removes(parts: &Parts) -> bool {
         || ["/erasures", "/message-deletions", "/discard", "/search"]
             .iter()
             .any(|it| route.ends_with(it))
+}
+
+/// Whether the route must wait for the end of an import. An import brings no webhooks, and an erasure must not wait.
+fn needs_whole_app(parts: &Parts) -> bool {
+    let route = route(parts);
+    !route.contains("/webhooks") && !route.contains("/erasures")
 }
 
 /// Whether the route takes many items, which are paced.

@@ -70,7 +70,7 @@ async fn read(caller: Caller) -> Result<BTreeMap<String, App>, Refusal> {
 #[utoipa::path(put, path = "/v1/apps", request_body = AppLimits, responses(
     (status = OK, description = "All limits of the app.", body = AppLimits),
     (status = BAD_REQUEST, description = "The body or a value is not valid.", body = String),
-    (status = CONFLICT, description = "The cluster is below feature level 6.", body = String),
+    (status = CONFLICT, description = "The cluster is below feature level 6, or the app's import is unfinished.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or a shard has no leader.", body = String),
 ))]
 pub(super) async fn set_app_limits(
@@ -86,6 +86,10 @@ pub(super) async fn set_app_limits(
     check_name("app", &request.app).map_err(refused)?;
     let caller = caller(&admin)?;
     caller.check_feature(Feature::Backend).map_err(refused)?;
+    if request.suspended == Some(false) {
+        let check = apps::check_not_importing(&caller, &request.app);
+        check.await.map_err(refused)?;
+    }
     let change = PolicyChange {
         app: Subscription::hash_of(&request.app),
         limits: Some(policy::AppLimits {

@@ -45,12 +45,16 @@ pub(super) async fn begin(
     body: Bytes,
 ) -> Result<Json<Value>, Error> {
     let base = &input::json::<Begin>(&body)?.since.unwrap_or_default().0;
+    let check = || apps::check_not_importing(&context.api.caller, &context.app);
+    check().await?;
     let time = clock::now().unix_ms;
     let cut = run(&context, 0, |mut it| async move {
         it.export = new_id(time, rand::random());
         it.cut(base).await
     });
     let cut = cut.await?;
+    // An import may have begun during the cut.
+    check().await?;
     let policy = apps::policy(&context.api.caller, Subscription::hash_of(&context.app)).await?;
     let rights = Rights {
         denied: policy.denied,

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chat_tests::{programs::Running, wait::TIMEOUT};
 
 use super::*;
+use crate::apps::backend::admin;
 
 /// Stores enough for an export and an import to take many requests.
 fn fill_pages(side: &Side) {
@@ -109,7 +110,9 @@ fn an_interrupted_import_keeps_the_app_closed_until_it_is_repeated_or_deleted() 
     for is_repeated in [true, false] {
         let mut new = Side::start(&[]);
         let import = spawn(&new, &["import", path]);
-        until("a user has arrived", || new.list("/users")[0].is_object());
+        until("a user has arrived", || {
+            admin(&new.node, "GET", "/v1/apps", &Value::Null).1["apps"][0]["has_data"] == true
+        });
         drop(import);
         new.node.kill();
         new.node.restart().unwrap();
@@ -117,6 +120,12 @@ fn an_interrupted_import_keeps_the_app_closed_until_it_is_repeated_or_deleted() 
             User::connect(&new.node, "u1", 1).id.is_null(),
             "the import has ended too early"
         );
+        for path in ["/users", "/users/u1/conversations"] {
+            let refusal = new.api.call("GET", path, &Value::Null).1.to_string();
+            assert!(refusal.contains("is unfinished"), "{refusal}");
+        }
+        new.refuses(&["app", "resume", "default"], "is unfinished");
+        new.refuses(&["export", &new.path("half.jsonl")], "is unfinished");
         if is_repeated {
             new.chatctl(&["import", path]);
             new.assert_shows(&old);
