@@ -22,8 +22,9 @@ use crate::server_api::Api;
 const PATIENCE: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The server API waits only 5 s for a body. After a request has failed that late, they take turns on the slow link.
+/// The server API waits only 5 s for a body. After a large request has failed that late, they take turns on the slow link.
 const SLOW: Duration = Duration::from_secs(4);
+const LARGE_BYTES: usize = 64 << 10;
 static IS_SLOW: AtomicBool = AtomicBool::new(false);
 static TURN: Mutex<()> = Mutex::const_new(());
 
@@ -41,13 +42,17 @@ async fn request(api: &Api, method: &str, path: &str, body: &str) -> Result<Stri
         if failure.is_missing && failure.message().contains("no such route") {
             return Err(failure.hint("a move needs feature level 7: upgrade this cluster, and run `chatctl cluster finalize`"));
         }
+        let is_slow = body.len() >= LARGE_BYTES && began.elapsed() >= SLOW;
         if !failure.is_transient
             || !api.has_answered()
             || failed_since.get_or_insert(began).elapsed() >= PATIENCE
         {
-            return Err(failure);
+            return Err(match failure.is_transient && is_slow {
+                true => failure.hint("check the node, and that the link carries the 3 Mbit/s which an import needs: the app stays unavailable here until the same command has finished"),
+                false => failure,
+            });
         }
-        IS_SLOW.fetch_or(!body.is_empty() && began.elapsed() >= SLOW, Relaxed);
+        IS_SLOW.fetch_or(is_slow, Relaxed);
         tracing::info!(%failure, "a request is repeated");
         tokio::time::sleep(PAUSE).await;
     }

@@ -128,11 +128,15 @@ fn check_losses(losses: &Counts, consent: Consent, dry_run: bool) -> Result<(), 
 }
 
 /// Stops at a file that could reach other apps, because the shards cannot check what its rows name.
-fn check_trust(target: &Target, consent: Consent) -> Result<(), Failure> {
+fn check_trust(target: &Target, consent: Consent, dry_run: bool) -> Result<(), Failure> {
     if !target.has_other_apps || consent.trust_file {
         return Ok(());
     }
     let cause = "this cluster has other apps, which a forged export could read, change or stop";
+    if dry_run {
+        output::remark(&format!("the import needs --trust-file, because {cause}"));
+        return Ok(());
+    }
     Err(Failure::new(FAILED, cause).hint(
         "add --trust-file if you trust the old cluster's operators and everybody who has had the file; otherwise remove its lines of the types export, rows, file and end, and import its records, which lack the ids, join times, sanctions, blocks, account data, files and encrypted conversations",
     ))
@@ -176,7 +180,7 @@ pub(crate) async fn run(
         cut: Some(&header.cut),
     };
     let target: Target = parse(&steps.take(json!({"step": "check"})).await?)?;
-    check_trust(&target, consent)?;
+    check_trust(&target, consent, dry_run)?;
     let mut totals = file::verify(path)?;
     if !target.stores_files
         && let Some(files) = totals.counts.remove("files")

@@ -327,6 +327,7 @@ fn a_cluster_with_another_app_takes_only_the_records_of_a_file_that_nobody_trust
     };
     other.put("/users/eve", json!({}));
     new.refuses(&["import", path], "--trust-file");
+    assert_eq!(new.json(&["import", path, "--dry-run"])["messages"], 1);
     assert_eq!(new.list("/users"), json!([]));
 
     let (whole, records) = (fs::read_to_string(path).unwrap(), new.path("records.jsonl"));
