@@ -90,7 +90,17 @@ impl SegmentReader {
     #[must_use]
     pub fn with_own_cache(&self, bytes: usize) -> Self {
         let cache = Arc::new(BlockCache::new(bytes));
-        let segments = self.segments.iter().map(|it| it.with_cache(&cache));
+        self.with(|it| it.cache = Some(cache.clone()))
+    }
+
+    /// The same layers for a scan in the order of the keys. After each block that is not in memory, the disk reads `bytes` more.
+    #[must_use]
+    pub fn with_readahead(&self, bytes: u64) -> Self {
+        self.with(|it| it.readahead = bytes)
+    }
+
+    fn with(&self, change: impl Fn(&mut Segment)) -> Self {
+        let segments = self.segments.iter().map(|it| it.with(&change));
         Self {
             segments: Arc::new(segments.collect()),
             ..self.clone()

@@ -15,6 +15,8 @@ use crate::{message::ToWorker, rows::Rows};
 
 /// The cache of one scan. It holds the blocks of shared bodies, which many rows refer to.
 const SCAN_CACHE_BYTES: usize = 8 << 20;
+/// An export reads most blocks in their order, so one request to the disk fetches many of them.
+const EXPORT_READAHEAD_BYTES: u64 = 256 << 10;
 
 /// A job for a reader or a search thread.
 pub struct Read {
@@ -52,6 +54,7 @@ impl Read {
                     Scan::Search(_) => (segments.clone(), segments),
                     Scan::Cut(page) => {
                         let cut = page.runs();
+                        let segments = segments.with_readahead(EXPORT_READAHEAD_BYTES);
                         let above =
                             |after| segments.between(after, cut.through, cut.expired_through);
                         (above(0), above(cut.since))

@@ -340,9 +340,13 @@ impl Open {
     }
 
     /// Has the disk read the pages of a block with one request. The copy would otherwise fault on each in turn.
-    pub(crate) fn request(&self, number: u32) {
-        if let (Access::Map, Some((at, len))) = (self.access, self.place(number)) {
-            self.map.is_resident(at, u64::from(len));
+    /// If the block is not in memory, the disk also reads the next `ahead` bytes.
+    pub(crate) fn request(&self, number: u32, ahead: u64) {
+        if let (Access::Map, Some((at, len))) = (self.access, self.place(number))
+            && !self.map.is_resident(at, len.into())
+            && ahead > 0
+        {
+            self.map.is_resident(at.saturating_add(len.into()), ahead);
         }
     }
 

@@ -41,12 +41,15 @@ const ORDER_BLOCKS: u32 = 8;
 const SHORT_INDEX_BLOCKS: u32 = 4;
 
 /// A sealed segment of a replica. Its file is opened on demand.
+#[derive(Clone)]
 pub(crate) struct Segment {
     file: Arc<Sealed>,
     /// Whether reads wait for blocks that are not in memory. If not, they fail with [`ReadError::Cold`].
     waits: bool,
     /// The cache that this handle uses in place of the node's.
-    cache: Option<Arc<BlockCache>>,
+    pub(crate) cache: Option<Arc<BlockCache>>,
+    /// The bytes that the disk reads after each block that is not in memory.
+    pub(crate) readahead: u64,
 }
 
 struct Sealed {
@@ -101,6 +104,7 @@ impl Segment {
             file,
             waits: true,
             cache: None,
+            readahead: 0,
         })
     }
 
@@ -112,22 +116,14 @@ impl Segment {
 
     /// A handle on the same file whose reads never wait for the disk.
     pub(crate) fn at_hand(&self) -> Arc<Self> {
-        let file = self.file.clone();
-        Arc::new(Self {
-            file,
-            waits: false,
-            cache: None,
-        })
+        self.with(|it| it.waits = false)
     }
 
-    /// A handle on the same file that keeps its blocks in another cache.
-    pub(crate) fn with_cache(&self, cache: &Arc<BlockCache>) -> Arc<Self> {
-        let (file, cache) = (self.file.clone(), Some(cache.clone()));
-        Arc::new(Self {
-            file,
-            waits: true,
-            cache,
-        })
+    /// A handle on the same file that reads in another way.
+    pub(crate) fn with(&self, change: impl FnOnce(&mut Self)) -> Arc<Self> {
+        let mut other = self.clone();
+        change(&mut other);
+        Arc::new(other)
     }
 
     /// A second handle that reads the same file through `files`. It does not keep the file from
@@ -608,7 +604,7 @@ impl Segment {
         }
         let open = self.open()?;
         if self.waits {
-            open.request(number);
+            open.request(number, self.readahead);
         } else if !open.is_at_hand(number) {
             return Err(ReadError::Cold);
         }
