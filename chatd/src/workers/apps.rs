@@ -8,6 +8,7 @@ use chat_proto::{
 };
 use chatd_core::base::level::Feature;
 use chatd_core::rpc::service::{Call, PageFrom, Query, Reply};
+use chatd_core::runtime::app_move::export::unfinished_import;
 use chatd_core::schema::command::permissions::{PolicyChange, home_of};
 use chatd_core::schema::rows::{policy::Policy, queue::MAX_BATCH};
 use chatd_core::schema::settings::subscription::Subscription;
@@ -70,8 +71,12 @@ async fn names_in(caller: &Caller, shard: ShardId) -> Result<Vec<String>, Refusa
     Ok(all)
 }
 
-/// Refuses an app whose import is unfinished, because it has only some of its rows. Every shard has the import's lock.
-pub(crate) async fn check_not_importing(caller: &Caller, app: &str) -> Result<(), Refusal> {
+/// Refuses, with `code`, an app whose import is unfinished. A backend must get a retryable one, or it would drop a ban.
+pub(crate) async fn check_not_importing(
+    caller: &Caller,
+    app: &str,
+    code: Code,
+) -> Result<(), Refusal> {
     /// The first answer of these counts, so that a shard without a leader stops no request.
     const ASKED_SHARDS: usize = 4;
     if caller.check_feature(Feature::AppMoves).is_err() {
@@ -82,10 +87,7 @@ pub(crate) async fn check_not_importing(caller: &Caller, app: &str) -> Result<()
     let reads = Vec::from_iter(caller.map().shards().take(ASKED_SHARDS).map(read));
     let reply = select_ok(reads).await?.0;
     match reply {
-        Reply::Move(state) if state.locked.contains(&app) => Err(Refusal::new(
-            Code::Conflict,
-            "the import of this app is unfinished: let `chatctl import` finish, run it again, or remove it with `chatctl app delete --yes`",
-        )),
+        Reply::Move(state) if state.locked.contains(&app) => Err(unfinished_import(code)),
         Reply::Move(_) => Ok(()),
         _ => Err(unexpected()),
     }

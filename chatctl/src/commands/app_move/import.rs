@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::erased::{self, ErasedHere};
-use super::file::{self, Counts, Header, Lines, has_type};
+use super::file::{self, Counts, Header, Lines, Totals, has_type};
 use super::{parse, request};
 use crate::failure::{FAILED, Failure};
 use crate::options::{Format, Global};
@@ -65,6 +65,11 @@ impl Steps<'_> {
         request(self.api, "POST", "/import", &step.to_string()).await
     }
 
+    /// Lets the app run again. The cluster refuses this if the import has changed anything.
+    async fn abort(&self) -> Result<String, Failure> {
+        self.take(json!({"step": "finish"})).await
+    }
+
     /// Counts the users and groups that were written to in this cluster, and discards them if the import `replaces` them.
     async fn review(&self, replaces: bool) -> Result<Written, Failure> {
         let survey: Value = parse(&self.take(json!({"step": "survey"})).await?)?;
@@ -105,10 +110,13 @@ impl Written {
         self.users + self.groups == 0
     }
 
-    fn refusal(&self) -> Failure {
+    fn check(&self, consent: Consent) -> Result<(), Failure> {
+        if self.is_empty() || consent.replace {
+            return Ok(());
+        }
         let Self { users, groups, .. } = self;
-        Failure::new(FAILED, format!("the app has data in this cluster that no export has brought (users: {users}, groups: {groups})"))
-            .hint("add --replace to delete what they have written here, for example after a rehearsal")
+        Err(Failure::new(FAILED, format!("the app has data in this cluster that no export has brought (users: {users}, groups: {groups})"))
+            .hint("add --replace to delete what they have written here, for example after a rehearsal"))
     }
 }
 
@@ -168,19 +176,15 @@ pub(crate) fn is_of(header: &Header, app: &str) -> bool {
     header.app == app
 }
 
-pub(crate) async fn run(
-    global: &Global,
-    api: &Api,
+/// Refuses an import that needs more consent. Otherwise it returns the export's counts, and what the import replaces.
+async fn check(
+    steps: &Steps<'_>,
     (path, header): (&Path, &Header),
+    target: &Target,
     consent: Consent,
     dry_run: bool,
-) -> Result<(), Failure> {
-    let steps = Steps {
-        api,
-        cut: Some(&header.cut),
-    };
-    let target: Target = parse(&steps.take(json!({"step": "check"})).await?)?;
-    check_trust(&target, consent, dry_run)?;
+) -> Result<(Totals, Written), Failure> {
+    check_trust(target, consent, dry_run)?;
     let mut totals = file::verify(path)?;
     if !target.stores_files
         && let Some(files) = totals.counts.remove("files")
@@ -195,9 +199,31 @@ pub(crate) async fn run(
     };
     erased::check(path, &header.app, &written.erased, consent.restore_erased)?;
     check_losses(&totals.left_out, consent, dry_run)?;
-    if !written.is_empty() && !consent.replace {
-        return Err(written.refusal());
+    written.check(consent)?;
+    Ok((totals, written))
+}
+
+pub(crate) async fn run(
+    global: &Global,
+    api: &Api,
+    (path, header): (&Path, &Header),
+    consent: Consent,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    let steps = Steps {
+        api,
+        cut: Some(&header.cut),
+    };
+    let target: Target = parse(&steps.take(json!({"step": "check"})).await?)?;
+    let checked = check(&steps, (path, header), &target, consent, dry_run).await;
+    // The interrupted command may have been a mistake, and its lock must not keep intact data closed.
+    if checked.is_err() && target.is_unfinished && !dry_run {
+        output::remark(match steps.abort().await {
+            Ok(_) => "the interrupted import had changed nothing, and is cancelled",
+            Err(_) => "the app stays unavailable here until an import has finished",
+        });
     }
+    let (totals, written) = checked?;
     if !dry_run {
         let stored = async {
             if !target.is_stored {
@@ -257,16 +283,15 @@ async fn store(
     let review = async {
         let written = steps.review(false).await?;
         erased::check(path, &header.app, &written.erased, consent.restore_erased)?;
-        match (written.is_empty(), consent.replace) {
-            (true, _) => Ok(()),
-            (false, true) => steps.review(true).await.map(drop),
-            (false, false) => Err(written.refusal()),
+        written.check(consent)?;
+        if !written.is_empty() {
+            steps.review(true).await?;
         }
+        Ok::<_, Failure>(())
     };
     let reviewed = review.await;
     if reviewed.is_err() {
-        // The cluster refuses this if anything has changed, and the app then stays unavailable.
-        drop(steps.take(json!({"step": "finish"})).await);
+        drop(steps.abort().await);
     }
     reviewed?;
     steps.take(json!({"step": "delete_reports"})).await?;

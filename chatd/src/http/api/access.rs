@@ -8,6 +8,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header, request::Parts, uri::Authority},
 };
 use chat_admin::{API_SCOPES, MOVE_SCOPES};
+use chat_proto::error::Code;
 use chatd_core::base::level::Feature;
 use chatd_core::session::check_name;
 
@@ -135,28 +136,32 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
     let limiter = &api.backends.limiter;
     let count = |_: &_| limiter.usage.with(&context.app, |it| it.count_refusal());
     let is_move = MOVE_SCOPES.contains(&scope);
-    if !is_move
-        && !only_reads_or_removes(parts)
-        && let Err(refusal) = limiter.check_not_suspended(&context.app).inspect_err(count)
-    {
-        return forbidden(
-            "APP_SUSPENDED",
-            format!("{}: it can only read and remove", refusal.message),
-        );
-    }
+    let suspension = limiter
+        .check_not_suspended(&context.app)
+        .err()
+        .filter(|_| !is_move);
+    let is_refused = suspension.is_some() && !only_reads_or_removes(parts);
     Payer::begin(&context.app, is_batch(parts));
     // Only a valid key is charged, so nobody else can use up an app's limit or observe it.
     let length = parts.headers.get(header::CONTENT_LENGTH);
     let body_bytes = length.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
-    // An operator has granted a move, so only the memory pools pace its bodies.
-    let cost = 1 + body_bytes.filter(|_| !is_move).unwrap_or(0) / 1024;
+    // An operator has granted a move, so only the memory pools pace its bodies. A refused body is not read.
+    let cost = 1 + body_bytes.filter(|_| !is_move && !is_refused).unwrap_or(0) / 1024;
     let admitted = api.rate_limiter.admit(&context.app, clock::mono_ms(), cost);
     admitted
         .inspect_err(count)
         .map_err(|refusal| Error::rate_limited(refusal.retry_after_ms.unwrap_or(0)))?;
-    // An import suspends its app, so only a suspended app costs a read of a shard.
-    if !is_move && needs_whole_app(parts) && limiter.check_not_suspended(&context.app).is_err() {
-        Box::pin(apps::check_not_importing(&api.caller, &context.app)).await?;
+    if let Some(refusal) = suspension {
+        // An import suspends its app, so only a suspended app costs a read of a shard.
+        if is_refused || needs_whole_app(parts) {
+            let check = apps::check_not_importing(&api.caller, &context.app, Code::Unavailable);
+            Box::pin(check).await?;
+        }
+        if is_refused {
+            count(&refusal);
+            let cause = format!("{}: it can only read and remove", refusal.message);
+            return forbidden("APP_SUSPENDED", cause);
+        }
     }
     Ok(context)
 }
@@ -177,7 +182,7 @@ fn only_reads_or_removes(parts: &Parts) -> bool {
             .any(|it| route.ends_with(it))
 }
 
-/// Whether the route must wait for the end of an import. An import brings no webhooks, and an erasure must not wait.
+/// Whether the route must wait for the end of an import. An import brings no webhooks, and an erasure hides its user at once.
 fn needs_whole_app(parts: &Parts) -> bool {
     let route = route(parts);
     !route.contains("/webhooks") && !route.contains("/erasures")

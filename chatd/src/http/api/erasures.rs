@@ -21,7 +21,7 @@ use crate::base::clock;
 use crate::object_storage::backup::soft_delete::Restorable;
 use crate::telemetry::logging::audit::Detail;
 use crate::workers::app_json::Id;
-use crate::workers::erasure::SERVER_NAME;
+use crate::workers::{apps, erasure::SERVER_NAME};
 
 /// What to erase beside the user's own data.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -96,7 +96,12 @@ pub(super) async fn erase_user(
         key: context.key_digest(),
         ..Erasure::default()
     };
-    let id = eraser.request(&new).await?.id;
+    let requested = eraser.request(&new).await;
+    // An import may still bring the user.
+    if (requested.as_ref()).is_err_and(|it| it.code == Code::NotFound) {
+        apps::check_not_importing(&context.api.caller, &context.app, Code::Unavailable).await?;
+    }
+    let id = requested?.id;
     let detail = Detail("messages", messages.into());
     Ok((Extension(detail), receipt(&context, id).await))
 }

@@ -136,6 +136,13 @@ impl Side {
     }
 }
 
+/// The first line of this type in an export.
+fn line(path: &str, kind: &str) -> Value {
+    let file = fs::read_to_string(path).unwrap();
+    let mut lines = file.lines().map(|it| it.parse::<Value>().unwrap());
+    lines.find(|it| it["type"] == kind).unwrap()
+}
+
 /// Gives an app a group and a channel with a late member, and a direct conversation. Returns the group.
 fn fill(side: &Side) -> Value {
     let (api, mut bob) = (&side.api, User::connect(&side.node, "bob", 1));

@@ -39,6 +39,13 @@ pub const fn new_id(unix_ms: u64, random: u64) -> u64 {
     unix_ms << 10 | random & 0x3ff
 }
 
+/// The refusal of an app that has only some of its rows.
+#[must_use]
+pub fn unfinished_import(code: Code) -> Refusal {
+    let unfinished = "the import of this app is unfinished: let `chatctl import` finish, run it again, or remove it with `chatctl app delete --yes`";
+    Refusal::new(code, unfinished)
+}
+
 impl<C: Service> Move<C> {
     /// Pauses the app's writes until every shard has flushed. The export continues `base`, unless its id is 0.
     ///
@@ -69,10 +76,10 @@ impl<C: Service> Move<C> {
         })
     }
 
-    async fn try_cut(&self, base: &ExportCut, avoids_erasures: bool) -> Result<ExportCut, Refusal> {
+    async fn try_cut(&self, base: &ExportCut, is_exported: bool) -> Result<ExportCut, Refusal> {
         self.step_everywhere(MoveStep::Pause(base.clone())).await?;
         // No erasure of the app can begin in a shard from here on.
-        if avoids_erasures {
+        if is_exported {
             self.check_no_erasure().await?;
         }
         for _ in 0..DRAINS {
@@ -87,12 +94,15 @@ impl<C: Service> Move<C> {
         }
         let mut cut = ExportCut {
             id: self.export,
-            base: base.id,
+            base_order: base.order(),
             ..ExportCut::default()
         };
         let mut generations = BTreeSet::new();
         for state in self.cluster.all(flushes).await {
             let state = state?;
+            if is_exported && state.import.lock.is_some() {
+                return Err(unfinished_import(Code::Conflict));
+            }
             let export = state.export.ok_or_else(no_such_export)?;
             generations.insert(export.generation);
             (cut.generation, cut.doublings) = (export.generation, state.doublings);

@@ -65,16 +65,31 @@ impl<C: Service> Move<C> {
                 && it.import.has_changed
                 && it.import.locked_in == it.generation
         };
-        Ok(locked.iter().any(awaits_unlock)
-            && open.iter().any(|it| it.import.finished == self.export))
+        Ok(
+            locked.iter().any(awaits_unlock)
+                && open.iter().any(|it| it.import.begun == self.export),
+        )
+    }
+
+    /// Refuses an import whose confirmed steps a restore or a loss of data may have taken.
+    pub async fn check_nothing_lost(&self) -> Result<(), Refusal> {
+        let states = self.states().await?;
+        (states.iter().filter(|it| it.import.lock.is_some()))
+            .try_for_each(|it| it.import.check_nothing_lost(it.generation))
     }
 
     /// What the shards know of the app's imports. It counts as locked until the last shard is unlocked.
     pub async fn import_state(&self) -> Result<AppImport, Refusal> {
         let imports = Vec::from_iter(self.states().await?.into_iter().map(|it| it.import));
-        let newest = imports.iter().max_by_key(|it| (it.has_changed, it.begun));
+        let newest = imports
+            .iter()
+            .max_by_key(|it| (it.has_changed, it.begun_order));
         Ok(AppImport {
-            finished: imports.iter().map(|it| it.finished).min().unwrap_or(0),
+            finished_order: imports
+                .iter()
+                .map(|it| it.finished_order)
+                .min()
+                .unwrap_or(0),
             lock: imports.iter().find_map(|it| it.lock.clone()),
             ..newest.cloned().unwrap_or_default()
         })
@@ -91,12 +106,12 @@ impl<C: Service> Move<C> {
             self.check_no_erasure().await?;
         }
         let is_same_source = earlier.source == cut.generation;
-        if is_same_source && cut.id < earlier.begun {
+        if is_same_source && cut.order() < earlier.begun_order {
             return conflict(
                 "a later export of this app was imported already, and this one would undo it",
             );
         }
-        if cut.base != 0 && !(is_same_source && earlier.finished >= cut.base) {
+        if cut.base_order != 0 && !(is_same_source && earlier.finished_order >= cut.base_order) {
             return conflict(
                 "this export continues one that is not imported here: import that one first",
             );
@@ -106,7 +121,7 @@ impl<C: Service> Move<C> {
 
     /// Refuses the app's commands in every shard. Returns whether it has users, who may be connected.
     pub async fn lock(&self, mut lock: Lock) -> Result<bool, Refusal> {
-        lock.cut.positions.clear();
+        lock.cut.positions.truncate(1);
         lock.cut.expired_through.clear();
         let replies = self.step_everywhere(MoveStep::Lock(lock)).await?;
         Ok(replies.iter().any(|it| it.has_users))
@@ -123,7 +138,7 @@ impl<C: Service> Move<C> {
         // What an erasure has left stays until an export has that user, so that each import finds it.
         let changed = changed.iter().filter(|it| !it.is_left_by_erasure());
         let changed = &Vec::from_iter(changed.copied());
-        if cut.is_some_and(|it| it.base != 0) && changed.iter().any(|it| it.was_imported) {
+        if cut.is_some_and(|it| it.base_order != 0) && changed.iter().any(|it| it.was_imported) {
             return conflict(
                 "imported conversations have changed in this cluster, and this export has only their end: import the whole export again with --replace, and then this one",
             );

@@ -1,7 +1,10 @@
 //! The keys and values of the rows that record exports and imports, and the form in which an export carries rows.
 
 use bytes::{Buf as _, Bytes};
-use chat_proto::ids::InboxKey;
+use chat_proto::{
+    error::{Code, Refusal},
+    ids::InboxKey,
+};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::family;
@@ -89,9 +92,9 @@ pub struct ExportCut {
     /// The id of the export. Like that of an erasure, it is 1,024 times its time in ms since 1970, plus a rest.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The id of the export that this one continues, or 0 if it has the whole history.
+    /// The [order](Self::order) of the export that this one continues, or 0 if it has the whole history.
     #[prost(uint64, tag = "2")]
-    pub base: u64,
+    pub base_order: u64,
     /// The cluster's generation. Exports with the same one are of one history.
     #[prost(uint32, tag = "3")]
     pub generation: u32,
@@ -112,10 +115,18 @@ pub struct ExportCut {
     pub expired_through: Vec<u64>,
 }
 
+impl ExportCut {
+    /// The log index of the cut in the first data shard. It orders the exports of one generation, whatever the clocks say.
+    #[must_use]
+    pub fn order(&self) -> u64 {
+        self.positions.first().copied().unwrap_or(0)
+    }
+}
+
 /// An import that is under way.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Lock {
-    /// The export, without the log indexes of its shards.
+    /// The export, with only the first of its log indexes.
     #[prost(message, required, tag = "1")]
     pub cut: ExportCut,
     /// Whether the app was not suspended before the import.
@@ -135,9 +146,9 @@ pub struct AppImport {
     /// The id of the last export whose import has changed anything.
     #[prost(uint64, tag = "2")]
     pub begun: u64,
-    /// The id of the newest export whose whole history is here, or 0.
+    /// The [order](ExportCut::order) of the newest export whose whole history is here, or 0.
     #[prost(uint64, tag = "3")]
-    pub finished: u64,
+    pub finished_order: u64,
     /// The import that is under way.
     #[prost(message, optional, tag = "4")]
     pub lock: Option<Lock>,
@@ -147,6 +158,9 @@ pub struct AppImport {
     /// This cluster's generation when the lock was taken.
     #[prost(uint32, tag = "6")]
     pub locked_in: u32,
+    /// The order of the export `begun`.
+    #[prost(uint64, tag = "7")]
+    pub begun_order: u64,
 }
 
 impl AppImport {
@@ -154,6 +168,15 @@ impl AppImport {
     #[must_use]
     pub fn locked_for(&self) -> Option<u64> {
         self.lock.as_ref().map(|it| it.cut.id)
+    }
+
+    /// Refuses a lock that was taken in another generation of this cluster.
+    pub(crate) fn check_nothing_lost(&self, generation: u32) -> Result<(), Refusal> {
+        if self.locked_in != generation {
+            let lost = "this cluster was restored or has lost data during the import, which must begin again";
+            return Err(Refusal::new(Code::Conflict, lost));
+        }
+        Ok(())
     }
 
     pub(crate) fn key(app: u64) -> Key {

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Extension, Json, body::Bytes, extract::State};
 use chat_admin::{App, AppLimits, Apps};
-use chat_proto::{error::Refusal, ids::ShardId};
+use chat_proto::{
+    error::{Code, Refusal},
+    ids::ShardId,
+};
 use chatd_core::base::level::Feature;
 use chatd_core::replication::placement::map::SYSTEM;
 use chatd_core::rpc::service::{Call, Query, Reply};
@@ -87,7 +90,7 @@ pub(super) async fn set_app_limits(
     let caller = caller(&admin)?;
     caller.check_feature(Feature::Backend).map_err(refused)?;
     if request.suspended == Some(false) {
-        let check = apps::check_not_importing(&caller, &request.app);
+        let check = apps::check_not_importing(&caller, &request.app, Code::Conflict);
         check.await.map_err(refused)?;
     }
     let change = PolicyChange {

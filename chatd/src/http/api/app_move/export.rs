@@ -45,16 +45,14 @@ pub(super) async fn begin(
     body: Bytes,
 ) -> Result<Json<Value>, Error> {
     let base = &input::json::<Begin>(&body)?.since.unwrap_or_default().0;
-    let check = || apps::check_not_importing(&context.api.caller, &context.app);
-    check().await?;
+    // The cut would first wait for the erasures, which wait for the import.
+    apps::check_not_importing(&context.api.caller, &context.app, Code::Conflict).await?;
     let time = clock::now().unix_ms;
     let cut = run(&context, 0, |mut it| async move {
         it.export = new_id(time, rand::random());
         it.cut(base).await
     });
     let cut = cut.await?;
-    // An import may have begun during the cut.
-    check().await?;
     let policy = apps::policy(&context.api.caller, Subscription::hash_of(&context.app)).await?;
     let rights = Rights {
         denied: policy.denied,
@@ -195,7 +193,10 @@ pub(super) async fn file(Access(context): Access<APP_EXPORT>) -> Result<Json<Val
             json!({"piece": {"bytes": bytes.len(), "data": BASE64_STANDARD.encode(bytes)}})
         }
         Ok(None) => "lost".into(),
-        Err(refusal) if refusal.code == Code::NotFound => "deleted".into(),
+        Err(refusal) if refusal.code == Code::NotFound => {
+            apps::check_not_importing(&context.api.caller, &context.app, Code::Conflict).await?;
+            "deleted".into()
+        }
         Err(refusal) => return Err(refusal.into()),
     }))
 }

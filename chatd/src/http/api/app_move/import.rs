@@ -157,7 +157,7 @@ async fn take(mover: Mover, cut: Option<&ExportCut>, step: &Step) -> Result<Valu
             }
             let erased = page.changed.iter().filter(|it| it.erasure != 0);
             let erased = Vec::from_iter(erased.map(|it| {
-                let needs_new_export = cut.is_some_and(|cut| it.erasure > cut.id || cut.base != 0);
+                let needs_new_export = cut.is_some_and(|cut| it.erasure > cut.id || cut.base_order != 0);
                 json!({"inbox": it.inbox, "messages_through": it.messages_through, "needs_new_export": needs_new_export})
             }));
             return Ok(
@@ -200,7 +200,7 @@ async fn lock(mover: &Mover, cut: &ExportCut, restores_erased: bool) -> Result<(
     let lock = Lock {
         cut: cut.clone(),
         was_active: !is_suspended(mover).await?,
-        restores_erased: restores_erased && cut.base == 0,
+        restores_erased: restores_erased && cut.base_order == 0,
     };
     let has_users = mover.lock(lock).await?;
     apps::change(&mover.cluster.caller, suspension(&mover.app, true)).await?;
@@ -213,6 +213,10 @@ async fn lock(mover: &Mover, cut: &ExportCut, restores_erased: bool) -> Result<(
 async fn finish(mover: &Mover, has_cut: bool, rights: Option<Rights>) -> Result<Value, Refusal> {
     let (caller, state) = (&mover.cluster.caller, mover.import_state().await?);
     let may_run = has_cut && (rights.is_some() || !state.has_changed);
+    // An app whose import has lost rows or removals must stay suspended.
+    if has_cut {
+        mover.check_nothing_lost().await?;
+    }
     // The lock still keeps the users out, and a repetition after it must not undo an operator's change.
     if let Some(lock) = state.lock.filter(|it| may_run && it.cut.id == mover.export) {
         if let Some(Rights { denied, explicit }) = rights {

@@ -103,6 +103,46 @@ fn an_export_resumes_its_cut_after_both_processes_are_killed() {
 }
 
 #[test]
+fn a_backend_is_told_to_repeat_its_requests_after_an_import() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    new.api.put("/users/bob", json!({}));
+    let cut = line(&old.export("app.jsonl", &[]), "export")["cut"].take();
+    let lock = json!({"step": "lock", "cut": cut});
+    new.api.post("/move/import", lock);
+    until("the node knows of the suspension", || {
+        !new.list("/users").is_array()
+    });
+    for (method, path) in [
+        ("POST", "/users/ann/erasures"),
+        ("PUT", "/users/ann/sanctions/ban"),
+        ("PUT", "/users/ann"),
+        ("PUT", "/webhooks/new"),
+    ] {
+        let (status, refusal) = new.api.call(method, path, &json!({}));
+        assert_eq!(status, 503, "{path}: {refusal}");
+    }
+    new.api.post("/users/bob/erasures", json!({}));
+    assert_eq!(new.list("/webhooks"), json!([]));
+}
+
+#[test]
+fn a_refused_import_opens_an_app_that_an_interrupted_one_has_not_changed() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    new.api
+        .post("/messages", message("ann", "ann", "only here"));
+    let (before, path) = (new.view(), &old.export("app.jsonl", &[]));
+    let lock = json!({"step": "lock", "cut": line(path, "export")["cut"]});
+    new.api.post("/move/import", lock);
+    new.refuses(&["import", path], "add --replace");
+    assert!(new.view() == before);
+    let send = || {
+        new.api
+            .call("POST", "/messages", &message("ann", "bob", "open"))
+    };
+    until("the app takes messages", || send().0 == 200);
+}
+
+#[test]
 fn an_interrupted_import_keeps_the_app_closed_until_it_is_repeated_or_deleted() {
     let old = Side::start(&[]);
     fill_pages(&old);

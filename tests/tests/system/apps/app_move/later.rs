@@ -1,5 +1,7 @@
 //! Tests a later export after a rehearsal.
 
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+
 use super::*;
 
 #[test]
@@ -192,16 +194,34 @@ fn a_shard_refuses_the_rows_of_an_older_export_whatever_its_id() {
     old.api.put("/users/ann/sanctions/ban", json!({}));
     let second = old.export("second.jsonl", &[]);
     new.chatctl(&["import", &second]);
-    let line = |path: &str, kind: &str| {
-        let file = fs::read_to_string(path).unwrap();
-        let mut lines = file.lines().map(|it| it.parse::<Value>().unwrap());
-        lines.find(|it| it["type"] == kind).unwrap()
-    };
     let lock = json!({"step": "lock", "cut": line(&second, "export")["cut"]});
     let export = new.api.post("/move/import", lock);
     let path = format!("/move/import/{}/rows", text(&export));
     let refusal = new.api.call("POST", &path, &line(&first, "rows")).1;
     assert!(refusal.to_string().contains("a later export"), "{refusal}");
+}
+
+#[test]
+fn a_fast_clock_does_not_change_the_order_of_exports() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    let first = line(&old.export("first.jsonl", &[]), "export");
+    let mut fast = BASE64_URL_SAFE_NO_PAD.decode(text(&first["cut"])).unwrap();
+    // The last value of a protobuf field counts, and this id is far in the future.
+    fast.extend(b"\x08\xff\xff\xff\xff\xff\xff\xff\x7f");
+    let fast = BASE64_URL_SAFE_NO_PAD.encode(fast);
+    for step in ["lock", "finish"] {
+        let step = json!({"step": step, "cut": fast, "rights": first["rights"]});
+        new.api.post("/move/import", step);
+    }
+    old.api.put("/users/ann", json!({}));
+    let second = old.export("second.jsonl", &[]);
+    let third = old.export("third.jsonl", &["--since", &second]);
+    new.refuses(&["import", &third], "import that one first");
+    new.chatctl(&["import", &second]);
+    let lock = json!({"step": "lock", "cut": fast});
+    let refusal = new.api.call("POST", "/move/import", &lock).1;
+    assert!(refusal.to_string().contains("a later export"), "{refusal}");
+    new.assert_shows(&old);
 }
 
 #[test]

@@ -42,6 +42,8 @@ fn a_backup_from_the_middle_of_an_import_restores_the_other_apps() -> Result<()>
     let finish = json!({"step": "finish", "cut": header["cut"], "rights": rights});
     let (_, refusal) = api.call("POST", "/move/import", &finish);
     ensure!(refusal.to_string().contains("begin again"), "{refusal}");
+    let (status, users) = api.call("GET", "/users", &Value::Null);
+    ensure!(status == 503, "{users}");
     let other = Api {
         app: "other".into(),
         ..api

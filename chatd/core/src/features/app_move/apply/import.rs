@@ -45,12 +45,7 @@ fn generation(shard: &View<'_>) -> u32 {
 
 /// Refuses to go on with an import whose confirmed steps a restore or a loss of data may have taken.
 pub(super) fn check_nothing_lost(shard: &View<'_>, of: Subject<'_>) -> Stepped<()> {
-    if load(shard, of)?.locked_in != generation(shard) {
-        let lost =
-            "this cluster was restored or has lost data during the import, which must begin again";
-        return refuse(Code::Conflict, lost);
-    }
-    Ok(())
+    Ok(load(shard, of)?.check_nothing_lost(generation(shard))?)
 }
 
 /// Refuses to import a user whom this cluster has erased after the export, and after this `erasure` in the source.
@@ -97,9 +92,14 @@ pub(super) fn begin_change(
     let new = AppImport {
         source: cut.generation,
         begun: cut.id,
+        begun_order: cut.order(),
         // An import of the whole history may discard any inbox, which no later export could then complete.
         // Any other import discards only inboxes that each later export has whole.
-        finished: if cut.base == 0 { 0 } else { old.finished },
+        finished_order: if cut.base_order == 0 {
+            0
+        } else {
+            old.finished_order
+        },
         has_changed: true,
         ..old.clone()
     };
@@ -263,7 +263,7 @@ pub(super) fn unlock(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let old = load(shard, of)?;
-    if old.lock.is_none() && (ending != Ending::Complete || old.finished == of.export) {
+    if old.lock.is_none() && (ending != Ending::Complete || old.begun == of.export) {
         return Ok(());
     }
     let (old, cut) = locked(shard, of)?;
@@ -276,7 +276,8 @@ pub(super) fn unlock(
             AppImport {
                 source: cut.generation,
                 begun: cut.id,
-                finished: cut.id,
+                begun_order: cut.order(),
+                finished_order: cut.order(),
                 ..AppImport::default()
             }
         }

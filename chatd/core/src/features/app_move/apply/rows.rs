@@ -108,7 +108,7 @@ fn open(
     {
         return Err(damaged());
     }
-    // Ids follow a clock, so an older export can pass the check of its id. It may lack the history that it would replace.
+    // Two cuts at the same time can have another order here than in the first shard.
     if (old.as_ref()).is_some_and(|it| it.source == source && it.opened_position > opening.position)
     {
         let older = "a later export of this app was imported already: export the whole app again, and import that";
