@@ -149,6 +149,8 @@ impl<'a> Play<'a> {
         target.people.iter_mut().for_each(Person::expects_gaps);
         let mut world = cluster.world();
         (target.now.unix_ms, target.happened) = (world.now.unix_ms, world.happened());
+        // A closed session may still wait for an answer, with a deadline on the first cluster's clock.
+        (0..world.nodes.len()).for_each(|at| world.devices.forgotten(node(at)));
         // These devices name no generation, so they get no GAP, and their cursors must fit the imported inboxes.
         target.devices = std::mem::take(&mut world.devices);
         target.calls = std::mem::take(&mut world.calls);
