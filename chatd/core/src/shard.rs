@@ -12,6 +12,7 @@ pub(crate) mod dedup;
 pub(crate) mod effects;
 pub(crate) mod erased_names;
 pub(crate) mod fact;
+pub(crate) mod imported;
 pub mod leader;
 pub(crate) mod listing;
 pub(crate) mod message_id;

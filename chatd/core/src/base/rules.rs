@@ -14,7 +14,7 @@
 //! | 4 | feature level 4 | edits and expiry need a purge round; a deletion reaches copies that outlive the original; nobody acts on a message that they never had; an erased name stays unused until it signs in; blocks apply to marks and encrypted groups; deleted account data, revoked devices and created groups are limited; push tokens have owners; queued events can be leased; members are reconciled after a data loss; flushes and merges write segments of format 2; deletions name their messages; last-seen times are stored; apps and groups have permissions; users can be banned, muted and reported; users and groups are listed; history can be imported; threads, pins and mentions have rows |
 //! | 5 | feature level 5 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
 //! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval; a member's waiting device may reset an encrypted group; a one-to-one conversation has a derived id; files end with their messages; a reported file frees its id and its quota; a user has at most 25 reactions to a message; a thread's mark reaches the inbox; an edit names all who have hidden its message; a client id may lack a time |
-//! | 7 | feature level 7 | a revoked device's tokens are refused; devices without a subscription or keys are evicted first; a removed member cannot join again; bans and mutes outlast an erasure; only the backend lifts its own, and changes a permission that it has reserved; a group that the backend manages gets no new owner; unset rights to create groups and channels follow `start_direct`; an erasure records its idempotency key and whether it found an account; a replaced hook keeps `fail_closed`; files are counted by reference, and their names are purged; an erasure with messages covers group names and the reasons of bans and mutes; an edit takes the replaced text from former members and blockers; operations follow any number of departures; sign-outs are forgotten before revocations |
+//! | 7 | feature level 7 | a revoked device's tokens are refused; devices without a subscription or keys are evicted first; a removed member cannot join again; bans and mutes outlast an erasure; only the backend lifts its own, and changes a permission that it has reserved; a group that the backend manages gets no new owner; unset rights to create groups and channels follow `start_direct`; an erasure records its idempotency key and whether it found an account; a replaced hook keeps `fail_closed`; files are counted by reference, and their names are purged; an erasure with messages covers group names and the reasons of bans and mutes; an edit takes the replaced text from former members and blockers; operations follow any number of departures; sign-outs are forgotten before revocations; a thread's mark that does not rise writes nothing |
 
 use super::level::Level;
 
@@ -118,6 +118,11 @@ impl Rules {
     /// A client id with the time 0 is deduplicated until the run of its first answer expires.
     pub(crate) fn takes_undated_ids(self) -> bool {
         self >= Self::Six
+    }
+
+    /// A thread's mark that does not rise writes nothing, so an imported inbox does not count as changed.
+    pub(crate) fn skips_repeated_thread_marks(self) -> bool {
+        self >= Self::Seven
     }
 
     /// A new device evicts one without a push subscription or keys, if there is any.

@@ -119,6 +119,9 @@ pub struct Settings {
     /// Whether this shard has paused an app for its export, or locked one for its import. Otherwise no command reads which.
     #[prost(bool, tag = "73")]
     pub stops_apps: bool,
+    /// Whether this shard has ever locked an app for its import. Otherwise no command looks for imported inboxes.
+    #[prost(bool, tag = "74")]
+    pub has_imports: bool,
     /// The last order that has sealed or unsealed this shard. Like the map, it never comes from another shard.
     #[prost(message, optional, boxed, tag = "80")]
     pub seal: Option<Box<SplitOrder>>,
@@ -212,6 +215,7 @@ impl Settings {
             policy_events: self.policy_events,
             policy_changes: self.policy_changes,
             stops_apps: self.stops_apps,
+            has_imports: self.has_imports,
             backup_begun: self.backup_begun.max(new.backup_begun),
             backup_ended: self.backup_ended.max(new.backup_ended),
             webhooks: webhooks.webhooks.clone(),

@@ -30,8 +30,8 @@ pub(crate) const LONG_MODEL: &[u64] = &[
 ];
 
 /// The seeds in which the model test's apps move to another cluster. In the last, some shards expire messages and double
-/// between a whole export and one of changes.
-pub(crate) const MOVE: &[u64] = &[2009, 2010, 3022, 1_005_012];
+/// between a whole export and one of changes. In 7028, a rehearsal only deletes a message of a group.
+pub(crate) const MOVE: &[u64] = &[2009, 2010, 3022, 7028, 1_005_012];
 /// A long run adds these.
 pub(crate) const LONG_MOVE: std::ops::Range<u64> = 0..10;
 

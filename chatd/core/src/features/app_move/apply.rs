@@ -80,9 +80,14 @@ fn store(shard: &View<'_>, old: &Moves, new: &Moves, changes: &mut Changes) {
     changes.put(Moves::key(), new);
     changes.notice(Notice::Moves);
     let stops_apps = !new.locked.is_empty() || new.exports.iter().any(|it| it.is_paused);
-    if let Some(settings) = shard.settings().filter(|it| it.stops_apps != stops_apps) {
-        let mut settings = settings.clone();
+    let imports = !new.locked.is_empty();
+    let settings = shard.settings();
+    if let Some(old) =
+        settings.filter(|it| it.stops_apps != stops_apps || imports && !it.has_imports)
+    {
+        let mut settings = old.clone();
         settings.stops_apps = stops_apps;
+        settings.has_imports |= imports;
         changes.put(keys::settings(), &settings);
         changes.notice(Notice::Settings(settings));
     }

@@ -294,10 +294,12 @@ pub(crate) fn mark(shard: &View<'_>, mark: &ThreadMark, changes: &mut Changes) -
     let Some(MsgId(seen)) = newest.first().map(|(key, _)| rows::id_in(key)) else {
         return Ok(());
     };
-    let mut has_risen = false;
-    update_mark(shard, &root, reader, changes, |it| {
-        (has_risen, it.seen) = (seen > it.seen, it.seen.max(seen))
-    })?;
+    let has_risen = seen > super::read::mark(shard, &root, reader)?.seen;
+    if has_risen || !shard.context.rules.skips_repeated_thread_marks() {
+        update_mark(shard, &root, reader, changes, |it| {
+            it.seen = it.seen.max(seen)
+        })?;
+    }
     if !has_risen || conversation.group().is_none() || !shard.context.rules.copies_thread_marks() {
         return Ok(());
     }

@@ -29,6 +29,7 @@ pub(crate) fn step(
     let applied = app_move::guard::check_not_locked(shard, command)
         .and_then(|()| apply(shard, command, changes))
         .and_then(|()| follow_up::react_to_facts(shard, command, changes))
+        .and_then(|()| shard::imported::note(shard, command, changes))
         .and_then(|()| app_move::guard::check_not_paused(shard, command, changes));
     match applied {
         Ok(()) => Ok(()),

@@ -161,6 +161,9 @@ pub struct AppImport {
     /// The order of the export `begun`.
     #[prost(uint64, tag = "7")]
     pub begun_order: u64,
+    /// The log index at which this shard last hid the events of an imported group that was deleted here, or 0.
+    #[prost(uint64, tag = "8")]
+    pub group_deleted_at: u64,
 }
 
 impl AppImport {
@@ -210,6 +213,9 @@ pub(crate) struct Origin {
     /// The retention low-water mark there at that cut.
     #[prost(uint64, tag = "9")]
     pub(crate) expired_through: u64,
+    /// A command of this cluster has written to it without an event.
+    #[prost(bool, tag = "10")]
+    pub(crate) has_changed: bool,
 }
 
 impl Origin {

@@ -131,6 +131,9 @@ pub struct DeletedGroup {
     /// Its names are deleted up to this id.
     #[prost(int64, tag = "3")]
     pub names_through: i64,
+    /// In the outbox entry, the hash of the app if the group was imported from another cluster. Otherwise 0.
+    #[prost(fixed64, tag = "4")]
+    pub imported_app: u64,
 }
 
 pub(crate) fn deleted_key(group: GroupId) -> Key {

@@ -88,6 +88,69 @@ fn what_was_written_after_an_import_is_replaced_only_on_request() {
 }
 
 #[test]
+fn a_rehearsal_that_adds_nothing_to_the_log_of_a_group_is_replaced_too() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    let group = json!({"name": "g", "owner": "ann", "members": ["bob"]});
+    let group = old.api.post("/groups", group)["id"].take();
+    let root = old.say("ann", &group, "kept");
+    let reply = json!({"from": "bob", "to": {"group": group}, "content": {"text": "unread"}, "thread": root});
+    let reply = old.api.post("/messages", reply)["id"].take();
+    let first = &old.export("first.jsonl", &[]);
+    new.chatctl(&["import", first]);
+
+    let (own, root) = (
+        format!("/users/ann/conversations/{}", text(&group)),
+        text(&root),
+    );
+    let (edit, read) = (
+        json!({"content": {"text": "rehearsal"}}),
+        json!({"seen_up_to": reply}),
+    );
+    let by_author = format!("{}/threads/{root}/read", own.replace("/ann/", "/bob/"));
+    new.api.put(&by_author, read.clone());
+    // That mark has not risen, so nothing is left to replace.
+    new.chatctl(&["import", first]);
+
+    for (method, path, body) in [
+        ("DELETE", format!("{own}/messages/{root}"), Value::Null),
+        ("PATCH", format!("{own}/messages/{root}"), edit),
+        ("PUT", format!("{own}/threads/{root}/read"), read),
+    ] {
+        new.api.ok(method, &path, body);
+        let replaced = &new.json(&["import", first, "--replace"])["replaced"];
+        assert_eq!(replaced["groups"], 1, "{method}");
+        new.assert_shows(&old);
+    }
+}
+
+#[test]
+fn former_members_regain_the_texts_that_a_rehearsal_has_purged() {
+    let (old, new) = (Side::start(&[]), Side::start(&[]));
+    let group = json!({"name": "g", "owner": "ann", "members": ["cat"]});
+    let group = old.api.post("/groups", group)["id"].take();
+    let (said, group) = (old.say("ann", &group, "for Cat"), text(&group));
+    let path = format!("/groups/{group}");
+    old.api
+        .ok("DELETE", &format!("{path}/members/cat"), Value::Null);
+    let first = &old.export("first.jsonl", &[]);
+    new.chatctl(&["import", first]);
+
+    let said = format!("/users/ann/conversations/{group}/messages/{}", text(&said));
+    let edit = json!({"content": {"text": "rehearsal"}});
+    for (method, path, body) in [("PATCH", said, edit), ("DELETE", path, Value::Null)] {
+        new.api.ok(method, &path, body);
+        let replaced = &new.json(&["import", first, "--replace"])["replaced"];
+        assert!(
+            replaced["users"].as_u64() >= Some(2),
+            "{method}: {replaced}"
+        );
+        new.assert_shows(&old);
+        let copy = new.list(&format!("/users/cat/conversations/{group}/messages"));
+        assert!(copy.to_string().contains("for Cat"), "{copy}");
+    }
+}
+
+#[test]
 fn an_export_cannot_undo_an_erasure_in_the_importing_cluster() {
     let (old, new) = (Side::start(&[]), Side::start(&[]));
     old.api.post("/messages", message("ann", "bob", "hello"));

@@ -278,6 +278,7 @@ pub(super) fn unlock(
                 begun: cut.id,
                 begun_order: cut.order(),
                 finished_order: cut.order(),
+                group_deleted_at: old.group_deleted_at,
                 ..AppImport::default()
             }
         }

@@ -151,6 +151,7 @@ fn open(
         position: old
             .as_ref()
             .map_or(shard.context.position, |it| it.position),
+        has_changed: old.as_ref().is_some_and(|it| it.has_changed),
         seq: old.map_or(0, |it| it.seq),
         erasure,
     })

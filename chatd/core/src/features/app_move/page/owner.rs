@@ -5,7 +5,7 @@ use chat_proto::ids::{GroupId, InboxKey};
 use crate::replication::store::{ReadRows, Unreadable};
 use crate::rpc::service::app_move::{Changed, Doubtful};
 use crate::schema::command::app_move::InboxMask;
-use crate::schema::rows::app_move::{OpenExport, Origin};
+use crate::schema::rows::app_move::{AppImport, OpenExport, Origin};
 use crate::schema::rows::group::{self, Group};
 use crate::schema::rows::keys::{self, Head, Profile, Values as _};
 use crate::schema::rows::moderation::deleted_key;
@@ -81,6 +81,7 @@ impl Owner {
         source: u32,
         cut: &OpenExport,
     ) -> Result<Option<Changed>, Unreadable> {
+        let import: AppImport = rows.load(&AppImport::key(cut.app))?.unwrap_or_default();
         let seq = match &self.group {
             Some(it) => group::load_head(rows, GroupId(it.group))?.seq,
             None => rows
@@ -90,7 +91,8 @@ impl Owner {
         let erasure = self.mask.erased.map_or(0, |it| it.erasure);
         let is_same = |it: &Origin| {
             (it.source, it.seq, it.erasure) == (source, seq, erasure)
-                && it.position > cut.expired_through
+                && !it.has_changed
+                && it.position > cut.expired_through.max(import.group_deleted_at)
         };
         let is_erased_here = self.origin.as_ref().is_none_or(|it| it.erasure != erasure);
         Ok(

@@ -18,7 +18,7 @@ use crate::schema::view::{Stepped, View};
 use crate::shard::changes::Changes;
 use crate::shard::conversation::departures;
 use crate::shard::outbox::Outboxes;
-use crate::shard::purge;
+use crate::shard::{imported, purge};
 
 /// Opens the outboxes of a change of a group. If that change begins a deletion, the events up to `through` are
 /// hidden here, at the `destinations` and at the shards of former members.
@@ -52,6 +52,7 @@ pub(crate) fn open_outboxes(
     } else {
         return Outboxes::read(shard, destinations);
     }
+    deleted.imported_app = imported::imported_app(shard, group)?;
     hide_events(shard, &deleted, changes)?;
     let former = departures::Former::all(shard, group)?.users;
     if row.knows_former_members && former.len() < departures::MAX_DEPARTURES {
@@ -79,6 +80,7 @@ pub(crate) fn hide_events(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let (key, mut deleted) = (deleted_key(GroupId(deleted.group)), *deleted);
+    imported::note_deleted_group(shard, std::mem::take(&mut deleted.imported_app), changes)?;
     if deleted.names_through > 0 {
         deleted.through = shard.load::<DeletedGroup>(&key)?.map_or(0, |it| it.through);
     }
