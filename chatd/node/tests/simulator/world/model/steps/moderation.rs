@@ -21,7 +21,7 @@ use chatd_core::schema::rows::moderation::ReportId;
 use chatd_core::schema::settings::subscription::{EventKind, Subscription};
 
 use super::{
-    super::reference::{Message, Operation, Report, Secret},
+    super::reference::{Message, Operation, Report, Secret, Version},
     *,
 };
 use crate::world::driven::all;
@@ -632,7 +632,15 @@ impl Play<'_> {
                     .iter()
                     .filter(|it| it.1 || has(&shown.later, it.0));
                 owed.extend(later.map(|it| it.0));
-                owed.extend(message.current_text(reporter).filter(|_| has_current));
+                // A blocker's copy loses the text that a later edit has replaced.
+                let keeps = |copy: &Version| {
+                    let is_shown = |text| has(shown.current.as_slice(), text);
+                    copy.owed_text().is_some() || copy.allowed_text().is_some_and(is_shown)
+                };
+                let is_kept = matches!(message.place, Place::Group(_))
+                    || message.copies.get(&reporter).is_some_and(keeps);
+                let current = message.current_text(reporter);
+                owed.extend(current.filter(|_| has_current && is_kept));
             }
             // The debug form of bytes keeps their letters.
             let markers = Marker::all_in(format!("{shown:?}").as_bytes()).collect();
