@@ -26,6 +26,7 @@ import {
   type Queued,
 } from "../storage/records.js";
 import { inOrder, type ChatStorage } from "../storage/storage.js";
+import { Addresses } from "./addresses.js";
 import type { Publish, Revision } from "./messages.js";
 import { refuseIds, suspectNames } from "./names.js";
 import { withinRateLimit, type Session } from "./session.js";
@@ -35,7 +36,7 @@ const MAX_WINDOW = 16;
 /** Requests of the whole queue that may be unanswered at once. */
 const MAX_IN_FLIGHT = 64;
 
-/** The queue of one conversation. */
+/** The queue of one address. A direct conversation has two, its user's name and id. */
 interface Lane {
   readonly items: Queued[];
   readonly inFlight: Set<Queued>;
@@ -51,6 +52,7 @@ interface Lane {
 
 export class SendQueue {
   readonly #lanes = new Map<string, Lane>();
+  readonly #addresses = new Addresses();
   readonly #ids = new Set<string>();
   /** The items that the server may have, which can therefore not be changed. */
   readonly #tried = new WeakSet<Queued>();
@@ -84,6 +86,7 @@ export class SendQueue {
     const lane = this.#lanes.get(key) ?? { items: [], inFlight: new Set(), window: 1, failures: 0 };
     this.#lanes.set(key, lane);
     lane.items.push(item);
+    this.#addresses.update(item, lane.items);
     this.publish({ type: "queued", item });
     this.#pump();
   }
@@ -114,7 +117,7 @@ export class SendQueue {
         const { items } = this.#lanes.get(laneKey(item)) as Lane;
         items.splice(items.indexOf(item), 1, ...(next ? [next] : []));
         if (next) return this.publish({ type: "queued", item: next });
-        if (items.length === 0) this.#lanes.delete(laneKey(item));
+        this.#removed(item, items);
         // The id stays known, because another tab may have read the item from the storage and submit it yet.
         this.publish({
           type: "settled",
@@ -141,6 +144,11 @@ export class SendQueue {
     await this.#revisions(async () => this.#lastWrite);
   }
 
+  #removed(item: Queued, rest: readonly Queued[]): void {
+    if (rest.length === 0) this.#lanes.delete(laneKey(item));
+    this.#addresses.update(item, rest);
+  }
+
   async #hold(item: Queued, write: () => Promise<void>): Promise<void> {
     this.#held.add(item);
     try {
@@ -159,14 +167,15 @@ export class SendQueue {
 
   #pump(): void {
     const session = this.#session;
-    if (!session) return;
+    if (!session || this.#inFlight >= MAX_IN_FLIGHT) return;
+    const mustWait = this.#addresses.waiting();
     for (const lane of this.#lanes.values()) {
       if (lane.delayMs !== undefined) continue;
       for (const [at, item] of lane.items.slice(0, lane.window).entries()) {
         if (this.#inFlight >= MAX_IN_FLIGHT) return;
         // The server keeps the order of pipelined SENDs only, so an operation travels alone, and so does a lookup.
         const isAlone = item.body.case !== "send" || item.findsMentions;
-        if ((isAlone && at > 0) || this.#held.has(item)) break;
+        if ((isAlone && at > 0) || this.#held.has(item) || mustWait(item)) break;
         this.#tried.add(item);
         if (item.isUntried) {
           this.#markTried(item);
@@ -230,7 +239,7 @@ export class SendQueue {
       lane.items.splice(lane.items.indexOf(item), 1);
       lane.failures = 0;
       if (lane.delayMs === undefined) lane.window = Math.min(lane.window + 1, maxWindow);
-      if (lane.items.length === 0) this.#lanes.delete(laneKey(item));
+      this.#removed(item, lane.items);
       this.#settle(item, sent, error);
     }
     if (lane.delayMs !== undefined && lane.inFlight.size === 0) {
@@ -268,6 +277,7 @@ export class SendQueue {
     const report = (thrown: unknown): void => this.publish({ type: "error", error: storageFailure(thrown) });
     this.#ids.delete(id);
     const remove = (): Promise<void> => removeQueued(this.storage, item);
+    if (sent) this.#addresses.learn(item, sent.conversation);
     if (sent) this.onSent(item, sent);
     if (error && (body.case === "send" || body.case === "edit")) {
       const prefix = item.progress === undefined ? REFUSED_PREFIX : FAILED_UPLOAD_PREFIX;
