@@ -1,6 +1,9 @@
 /** Remembers who is signed in. A development name is in the URL, so that each tab can be another user. */
 
+import { browserStorage, type ChatStorage } from "../sdk/index.js";
+import { finishSignOut, isSigningOut } from "../sdk/storage/erasure.js";
 import { readToken } from "../sdk/token.js";
+import { currentSubscription } from "./notifications.js";
 
 const TOKEN_KEY = "chatd:token";
 /** The token that a link has replaced. It returns if the server refuses the link's. */
@@ -39,13 +42,34 @@ export function remember(isDev: boolean, text: string): void {
 
 /** Forgets a token, or all tokens of its user. */
 export function forget(token: string, { allOfUser }: { allOfUser: boolean }): void {
+  removeTokens((stored) => stored === token || (allOfUser && ownerOf(stored) === ownerOf(token)));
+  history.replaceState(null, "", location.pathname);
+}
+
+function removeTokens(isUnwanted: (token: string) => boolean): void {
   for (const store of [localStorage, sessionStorage]) {
     for (const key of [TOKEN_KEY, EARLIER_KEY]) {
       const stored = store.getItem(key);
-      if (stored === token || (stored && allOfUser && ownerOf(stored) === ownerOf(token))) store.removeItem(key);
+      if (stored && isUnwanted(stored)) store.removeItem(key);
     }
   }
-  history.replaceState(null, "", location.pathname);
+}
+
+export function storageOf(owner: string | undefined): ChatStorage {
+  return browserStorage(`${location.pathname} ${owner}`);
+}
+
+/** Erases the data, the tokens and the push subscription of each user whose tab was closed during a sign-out. */
+export async function finishSignOuts(): Promise<void> {
+  const prefix = storageOf("").sharedName ?? "";
+  for (const { name = "" } of await indexedDB.databases()) {
+    const owner = name.slice(prefix.length);
+    const storage = storageOf(owner);
+    if (!name.startsWith(prefix) || !(await isSigningOut(storage).finally(() => storage.release?.()))) continue;
+    removeTokens((it) => ownerOf(it) === owner);
+    void currentSubscription().then((subscription) => subscription?.unsubscribe());
+    await finishSignOut(storage);
+  }
 }
 
 /** Keeps this tab from becoming the user of the browser's other tabs. */

@@ -6,7 +6,10 @@ import { toId } from "../sdk/ids.js";
 import { browserStorage, type ChatOptions } from "../sdk/index.js";
 import { readToken } from "../sdk/token.js";
 import { Chat, ChatProvider, Conversation, type Options, type Place } from "../sdk/ui.js";
+import { Frame } from "../sdk/ui/components/root.js";
 import styles from "../sdk/ui/styles/index.css?inline";
+import { useTexts } from "../sdk/ui/texts.js";
+import type { TextKey } from "../sdk/ui/texts/en.js";
 import { deviceName } from "./credentials.js";
 
 const PROPERTIES = ["token", "texts", "fields"] as const;
@@ -16,6 +19,25 @@ sheet.replaceSync(
 );
 const encryption: ChatOptions["encryption"] = async (host) => (await import("./e2ee.js")).encryption(host);
 
+/** Says why there is no chat. */
+function Obstacle({ text }: { text: TextKey }): ReactElement {
+  return (
+    <p className="instead" role="status">
+      {useTexts()(text)}
+    </p>
+  );
+}
+
+/** It is null for a text that is no id. */
+function readId(text: string): bigint | null {
+  try {
+    return toId(text);
+  } catch (error) {
+    console.warn("<chatd-chat> cannot open its conversation:", error);
+    return null;
+  }
+}
+
 class ChatElement extends HTMLElement {
   static readonly observedAttributes = [
     "url",
@@ -23,6 +45,7 @@ class ChatElement extends HTMLElement {
     "user",
     "conversation",
     "to",
+    "invitation",
     "single",
     "compact",
     "locale",
@@ -62,13 +85,21 @@ class ChatElement extends HTMLElement {
     queueMicrotask(() => (this.#root ??= createRoot(this.#shadow)).render(this.isConnected && this.#chat()));
   }
 
-  #chat(): ReactElement | undefined {
+  #chat(): ReactElement {
     const read = (name: string): string | undefined => this.getAttribute(name)?.trim() || undefined;
     const { token = read("token"), texts, fields } = this.#properties;
-    if (!token) return undefined;
+    const look = { texts, locale: read("locale"), theme: read("theme") as Options["theme"], style: { height: "100%" } };
+    const id = read("conversation");
+    const conversation = id ? readId(id) : read("to");
+    const obstacle = (text: TextKey): ReactElement => (
+      <Frame {...look}>
+        <Obstacle text={text} />
+      </Frame>
+    );
+    if (!token) return obstacle("connection.noToken");
     const url = new URL(read("url") ?? import.meta.url.replace(/[^/]*$/, ""), location.href).href;
     const user = read("user") ?? (typeof token === "string" ? readToken(token).owner : undefined);
-    const [id, isEncrypting] = [read("conversation"), this.hasAttribute("encryption")];
+    const isEncrypting = this.hasAttribute("encryption");
     const Part = this.hasAttribute("single") ? Conversation : Chat;
     const onNavigate = (detail: Place): void => void this.dispatchEvent(new CustomEvent("navigate", { detail }));
     return (
@@ -81,14 +112,15 @@ class ChatElement extends HTMLElement {
         deviceName={deviceName()}
         cache
       >
-        <Part
-          {...{ texts, fields, onNavigate }}
-          conversation={id ? toId(id) : read("to")}
-          compact={this.hasAttribute("compact")}
-          locale={read("locale")}
-          theme={read("theme") as Options["theme"]}
-          style={{ height: "100%" }}
-        />
+        {conversation === null ? (
+          obstacle("error.noConversation")
+        ) : (
+          <Part
+            {...{ ...look, fields, onNavigate, conversation }}
+            invitation={this.hasAttribute("invitation")}
+            compact={this.hasAttribute("compact")}
+          />
+        )}
       </ChatProvider>
     );
   }

@@ -2,14 +2,25 @@
 
 import type { ReactNode } from "react";
 import { createRoot } from "react-dom/client";
+import { SIGN_OUT_TIMEOUT_MS } from "../sdk/engine/sign-out.js";
 import { isDeviceRevoked, isRevoked } from "../sdk/errors.js";
-import { browserStorage, ChatClient, ErrorCode } from "../sdk/index.js";
+import { ChatClient, ErrorCode } from "../sdk/index.js";
+import { finishSignOut } from "../sdk/storage/erasure.js";
 import { readToken } from "../sdk/token.js";
 import { ClientProvider } from "../sdk/ui.js";
 import { Frame } from "../sdk/ui/components/root.js";
 import { explain } from "../sdk/ui/problems.js";
 import { translator } from "../sdk/ui/texts.js";
-import { currentToken, deviceName, forget, remember, signOutOfTab, takeLink } from "./credentials.js";
+import {
+  currentToken,
+  deviceName,
+  finishSignOuts,
+  forget,
+  remember,
+  signOutOfTab,
+  storageOf,
+  takeLink,
+} from "./credentials.js";
 import { currentSubscription } from "./notifications.js";
 import { keepPageForOffline } from "./offline.js";
 import { forgetInvitation, keepInvitation } from "./route.js";
@@ -36,7 +47,7 @@ function start(isDev: boolean, problem?: string): void {
     return show(<SignIn isDev={isDev} problem={problem} onSignIn={signIn} />);
   }
   const { owner } = readToken(token);
-  const storage = browserStorage(`${location.pathname} ${owner}`);
+  const storage = storageOf(owner);
   const client = new ChatClient({
     ...{ url: new URL(".", location.href).href, token, storage, deviceName: deviceName(), cache: true },
     encryption: async (host) => (await import("./e2ee.js")).encryption(host),
@@ -59,9 +70,10 @@ function start(isDev: boolean, problem?: string): void {
     if (isFinal) forget(token, { allOfUser: true });
     if (client.me && !isSameUser) signOutOfTab();
     if (isFinal) void currentSubscription().then((subscription) => subscription?.unsubscribe());
-    void (error && isFinal ? client.signOut({ discard: true }) : client.close()).finally(() =>
-      start(isDev, error && explain(t, error)),
-    );
+    // The form appears only when the storage is erased, whichever tab has signed out.
+    void (error && isFinal ? client.signOut({ discard: true }) : client.close())
+      .then(() => finishSignOut(storage))
+      .finally(() => start(isDev, error && explain(t, error)));
   });
   leave = () => (stop(), client.close());
   const alert = problem && t("page.badLink");
@@ -73,10 +85,14 @@ function start(isDev: boolean, problem?: string): void {
 }
 
 document.documentElement.lang = t.language;
-takeLink();
-fetch("config.json")
-  .then((response) => response.json() as Promise<{ dev: boolean }>)
-  .then(({ dev }) => {
+// The client reports a storage that cannot be used. A tab that hangs delays the erasure, but must not block the page.
+const erased = Promise.race([
+  finishSignOuts().catch(() => undefined),
+  new Promise((resolve) => setTimeout(resolve, SIGN_OUT_TIMEOUT_MS * 2)),
+]);
+const config = fetch("config.json").then((response) => response.json() as Promise<{ dev: boolean }>);
+Promise.all([config, erased.then(takeLink)])
+  .then(([{ dev }]) => {
     addEventListener("hashchange", () => takeLink() && void Promise.resolve(leave?.()).then(() => start(dev)));
     start(dev);
     keepPageForOffline(t("page.newMessage"));

@@ -13,30 +13,23 @@ import { hex, randomId, uuidV7 } from "./ids.js";
 import { toSettings, type ChatOptions, type Settings } from "./options.js";
 import { toPending, toPendingOperation } from "./pending.js";
 import { SharedRecords } from "./shared-records.js";
+import { erase, finishSignOut, markSigningOut, withoutEngine } from "./storage/erasure.js";
 import { deleteLocal, localUrls, removeQueued, unstoredOf } from "./storage/local-files.js";
 import {
   ARCHIVED_KEY,
-  DEVICE_KEY,
   DISCARDED_PREFIX,
   DRAFT_PREFIX,
-  nextDevice,
   queueKey,
   readDevice,
   readQueue,
   readUploads,
   recordKey,
   RECOVERY_KEY,
+  SIGNING_OUT_KEY,
   uploadKey,
   VAULT_PREFIX,
 } from "./storage/records.js";
-import {
-  readQueued,
-  REFUSED_PREFIX,
-  REFUSED_PREFIXES,
-  writeDevice,
-  writeQueued,
-  type Queued,
-} from "./storage/records.js";
+import { readQueued, REFUSED_PREFIX, REFUSED_PREFIXES, writeQueued, type Queued } from "./storage/records.js";
 import { TabLink } from "./tabs.js";
 import { otherOwner, readToken } from "./token.js";
 import type { ChatEvents, Me, PendingMessage, PendingOperation, Sent, Status } from "./types.js";
@@ -90,7 +83,12 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.records = new SharedRecords(this.#settings.storage, (update) => this.#link.publish(update));
     this.#stored = this.#settings.storage
       .load(VAULT_PREFIX)
-      .then((stored) => {
+      .then(async (stored) => {
+        if (stored.has(SIGNING_OUT_KEY)) {
+          // The engine erases the storage before it connects.
+          stored = new Map();
+          if (this.status === "connecting") await this.#nextStatus(() => true);
+        }
         const { token } = this.#settings;
         const { owner } = readDevice(stored);
         this.#unopened = stored;
@@ -133,6 +131,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
   get owner(): string | undefined {
     const { token } = this.#settings;
     return typeof token === "string" ? readToken(token).owner : undefined;
+  }
+
+  /** @internal The user and the app that the device belongs to, once a token or the storage has named them. */
+  get deviceOwner(): string | undefined {
+    return this.#state.owner;
   }
 
   /** Replaces the token by another of the same user. The client keeps its connection, its views and its queue. */
@@ -227,6 +230,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (!this.#isOpen && !this.#closed) await this.#nextStatus(({ status }) => status !== "connecting");
     const { storage } = this.#settings;
     if (!discard && !this.#isStranger && (await storage.load()).has(RECOVERY_KEY)) await this.#archive();
+    const isMarked = this.#isOpen && !this.#isStranger && (await markSigningOut(storage));
     if (this.status === "online") {
       for (const message of this.refused) this.dismiss(message);
       await waitAtSignOut(this.#deleting);
@@ -239,16 +243,10 @@ export abstract class Connection extends Emitter<ChatEvents> {
     }
     this.#link.publish({ type: "state", state: { status: "closed" } });
     await this.#closed;
-    if (this.#isStranger) return;
-    const erase = async (): Promise<void> => {
-      const stored = await storage.load();
-      for (const key of stored.keys()) await storage.delete(key);
-      const next = nextDevice(readDevice(stored));
-      if (next) await storage.put(DEVICE_KEY, writeDevice(next));
-    };
-    // The lock is free once the tab that ran the engine has written its last record.
-    const locks = (globalThis.navigator as Partial<Navigator> | undefined)?.locks;
-    await (locks && storage.sharedName !== undefined ? locks.request(storage.sharedName, erase) : erase());
+    if (this.#isStranger) {
+      if (isMarked) await storage.delete(SIGNING_OUT_KEY);
+    } else if (isMarked || (await markSigningOut(storage))) await finishSignOut(storage);
+    else await withoutEngine(storage, () => erase(storage));
     await storage.release?.();
   }
 

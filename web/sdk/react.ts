@@ -10,7 +10,7 @@ import type { ChatOptions } from "./options.js";
 import type { SearchOptions } from "./search.js";
 import { SearchResults } from "./search/results.js";
 import { memoryStorage } from "./storage/storage.js";
-import { isAboutToken, readToken } from "./token.js";
+import { isAboutToken, otherOwner, readToken } from "./token.js";
 import type { Conversation, DraftOptions, DraftTarget, Entry, Id, Me, Message, PendingMessage } from "./types.js";
 import type { Pin, Preview, Status, StreamedMessage, Target, ThreadSummary } from "./types.js";
 import { useView } from "./use-view.js";
@@ -25,13 +25,18 @@ export interface ChatState {
   readonly me: Me | undefined;
   /** Why the client is offline or closed. */
   readonly error: ChatError | undefined;
+  /** Replaces a client that a ban has closed. It is set only then, and only by `ChatProvider`. */
+  readonly retry?: () => void;
 }
+
+/** An app can pass a new token function with each rendering, so the provider calls one at most this often. */
+const USER_CHECK_INTERVAL_MS = 2_000;
 
 const ChatContext = createContext<ChatState | undefined>(undefined);
 
 /**
- * Runs a client while it is mounted. It starts another when `url`, the user of a fixed `token` or the storage's shared
- * name changes. With a token function, give it the user as its `key`.
+ * Runs a client while it is mounted. It starts another when `url`, the user of `token` or the storage's shared name
+ * changes.
  */
 export function ChatProvider({ children, ...options }: ChatOptions & { children?: ReactNode }): ReactElement {
   const [state, setState] = useState<{ client?: ChatClient; error?: ChatError }>({});
@@ -74,7 +79,29 @@ export function ChatProvider({ children, ...options }: ChatOptions & { children?
     else if (isAboutToken(client.error)) restart();
     else replaceDevice();
   }, [token]);
-  return createElement(ChatContext.Provider, { value: useClientState(client, error) }, children);
+  const value = useClientState(client, error, restart);
+  useOtherUser(client, token, replaceDevice);
+  return createElement(ChatContext.Provider, { value }, children);
+}
+
+/** Calls `onFound` when a new token function returns the token of another user than the client's. */
+function useOtherUser(client: ChatClient | undefined, token: ChatOptions["token"], onFound: () => void): void {
+  const checked = useRef<{ client?: ChatClient; token?: unknown; at: number }>({ at: -Infinity });
+  const owner = client?.deviceOwner;
+  useEffect(() => {
+    // A new client calls the newest function itself.
+    if (checked.current.client !== client) checked.current = { client, token, at: -Infinity };
+    if (typeof token === "string" || token === checked.current.token || owner === undefined) return undefined;
+    const check = async (): Promise<void> => {
+      Object.assign(checked.current, { token, at: Date.now() });
+      const isOther = otherOwner(owner, readToken(await token()).owner);
+      if (isOther && checked.current.client === client && checked.current.token === token) onFound();
+    };
+    const waitMs = Math.max(checked.current.at + USER_CHECK_INTERVAL_MS - Date.now(), 0);
+    // After a failure, the next rendering tries again.
+    const timer = setTimeout(() => void check().catch(() => (checked.current.token = undefined)), waitMs);
+    return () => clearTimeout(timer);
+  });
 }
 
 /** Like `ChatProvider`, for a client that the app creates and closes itself. */
@@ -89,14 +116,18 @@ export function ClientProvider({
 }
 
 /** `error` says why there is no client. */
-function useClientState(client: ChatClient | undefined, error?: ChatError): ChatState {
+function useClientState(client: ChatClient | undefined, error?: ChatError, restart?: () => void): ChatState {
   const [changes, render] = useReducer((count: number) => count + 1, 0);
   useEffect(() => {
     render();
     return client?.on("status", () => render());
   }, [client]);
   const status = client?.status ?? (error ? "closed" : "connecting");
-  return useMemo(() => ({ client, status, me: client?.me, error: client?.error ?? error }), [client, error, changes]);
+  const retry = client?.error?.code === ErrorCode.BANNED ? restart : undefined;
+  return useMemo(
+    () => ({ client, status, me: client?.me, error: client?.error ?? error, retry }),
+    [client, error, changes],
+  );
 }
 
 /** The client and the state of its connection. */

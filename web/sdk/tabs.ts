@@ -13,10 +13,11 @@ import { disconnected } from "./engine/session.js";
 import { storageFailure, toFailure } from "./errors.js";
 import { randomId } from "./ids.js";
 import type { Settings } from "./options.js";
-import { VAULT_PREFIX } from "./storage/records.js";
+import { erase, isSigningOut } from "./storage/erasure.js";
+import { SIGNING_OUT_KEY, VAULT_PREFIX } from "./storage/records.js";
 import { fetchToken, otherOwner, readToken } from "./token.js";
 
-type Posted = { readonly command: Command } | { readonly update: Update };
+type Posted = { readonly command: Command } | { readonly update: Update } | { readonly isSigningOut: true };
 
 export class TabLink {
   readonly tab = randomId().toString(36);
@@ -45,7 +46,10 @@ export class TabLink {
     this.#channel = new BroadcastChannel(name);
     this.#channel.onmessage = ({ data }: MessageEvent<Posted>) => {
       if ("update" in data) this.#receive(data.update);
-      else this.#handle(data.command);
+      else if ("command" in data) this.#handle(data.command);
+      // The tab that has begun a sign-out may have ended before it told the engine.
+      const asks = "isSigningOut" in data || ("command" in data && data.command.type === "join");
+      if (asks && this.#engine) void this.#followSignOut().catch(() => undefined);
     };
     this.#withLock(`${name} ${this.tab}`, () => this.#stopped);
     this.#withLock(name, () => this.#lead());
@@ -107,10 +111,18 @@ export class TabLink {
   }
 
   async #lead(): Promise<void> {
+    const takesOver = this.#membership === "admitted";
     // The engine compares its token with the storage by itself.
     this.#membership = "admitted";
     try {
-      const stored = await this.settings.storage.load(VAULT_PREFIX);
+      const { storage } = this.settings;
+      let stored = await storage.load(VAULT_PREFIX);
+      if (stored.has(SIGNING_OUT_KEY)) {
+        // A tab that was open during the sign-out ends with it. A later one is a new device.
+        if (takesOver) this.publish({ type: "state", state: { status: "closed" } });
+        await erase(storage);
+        stored = await storage.load(VAULT_PREFIX);
+      }
       if (this.#closing.signal.aborted) return;
       this.#engine = new Engine(this.settings, stored, (update, promises) => this.publish(update, promises));
       void this.#engine.run();
@@ -118,6 +130,11 @@ export class TabLink {
       this.publish({ type: "state", state: { status: "closed", error: storageFailure(error) } });
     }
     await this.#stopped;
+  }
+
+  /** The storage decides, because this engine may be that of the next sign-in. */
+  async #followSignOut(): Promise<void> {
+    if (await isSigningOut(this.settings.storage)) this.#handle({ type: "signOut" });
   }
 
   #handle(command: Command): void {

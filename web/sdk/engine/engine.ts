@@ -2,7 +2,7 @@
 
 import { backoffMs, Sleepers } from "../backoff.js";
 import { CipherLink, type CipherCall } from "../cipher.js";
-import { ChatError, ErrorCode, refuse, storageFailure, toFailure, type Failure } from "../errors.js";
+import { ChatError, ErrorCode, isRevoked, refuse, storageFailure, toFailure, type Failure } from "../errors.js";
 import { expect, type Body, type BodyInit } from "../frames.js";
 import type { Event, Welcome } from "../gen/chat_pb.js";
 import type { Settings } from "../options.js";
@@ -158,10 +158,10 @@ export class Engine {
       if (this.#session && Date.now() - began > STABLE_SESSION_MS) failures = 0;
       this.#detach();
       if ((this.#isStopped as boolean) || (this.#isSigningOut && !error.retryable)) break;
+      // The next token of a function can have another key, but no token undoes a revocation.
       const canRefresh =
-        typeof this.settings.token === "function"
-          ? error.code === ErrorCode.TOKEN_EXPIRED
-          : isAboutToken(error) && this.settings.token !== this.#token;
+        isAboutToken(error) &&
+        (typeof this.settings.token === "function" ? !isRevoked(error) : this.settings.token !== this.#token);
       if (!error.retryable && !canRefresh) {
         this.#setState({ status: "closed", error });
         return this.stop();

@@ -8,6 +8,8 @@ const STORE = "values";
 export function browserStorage(name: string): ChatStorage {
   const sharedName = `chatd:${name}`;
   let opened: Promise<IDBDatabase> | undefined;
+  /** The deletions since the last other request. They share a transaction, because each waits for the disk. */
+  let deleting: { keys: string[]; done: Promise<unknown> } | undefined;
 
   function open(): Promise<IDBDatabase> {
     return new Promise((resolve, reject) => {
@@ -29,6 +31,7 @@ export function browserStorage(name: string): ChatStorage {
   }
 
   async function transact<T>(mode: IDBTransactionMode, work: (store: IDBObjectStore) => T): Promise<T> {
+    deleting = undefined;
     const transaction = (await (opened ??= open())).transaction(STORE, mode, { durability: "strict" });
     const result = work(transaction.objectStore(STORE));
     return new Promise((resolve, reject) => {
@@ -53,7 +56,16 @@ export function browserStorage(name: string): ChatStorage {
       return new Map(keys.result.map((key, at) => [key as string, values.result[at] as string]));
     },
     ...{ get, put, getFile: get, putFile: put },
-    delete: async (key) => void (await transact("readwrite", (store) => store.delete(key))),
+    async delete(key) {
+      if (!deleting) {
+        const keys: string[] = [];
+        const end = (): void => void (deleting?.keys === keys && (deleting = undefined));
+        const done = transact("readwrite", (store) => (end(), keys.map((it) => store.delete(it))));
+        deleting = { keys, done: done.finally(end) };
+      }
+      deleting.keys.push(key);
+      await deleting.done;
+    },
     async release() {
       const closing = opened;
       opened = undefined;

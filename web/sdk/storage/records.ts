@@ -8,6 +8,8 @@ import { randomId } from "../ids.js";
 import type { Me } from "../types.js";
 
 export const DEVICE_KEY = "device";
+/** The storage has this record from the beginning of a sign-out until it is erased. */
+export const SIGNING_OUT_KEY = "signing-out";
 /** The ids of the blocked users, separated by commas. */
 export const BLOCKS_KEY = "blocks";
 export const DRAFT_PREFIX = "draft-";

@@ -153,6 +153,7 @@ function Connected({
 }: Connection & { navigation: Navigation }): ReactElement {
   const t = useTexts();
   const account = Account.of(client);
+  const { retry } = useChat();
   const [, render] = useReducer((renders: number) => renders + 1, 0);
   const [alert, setAlert] = useState<{ text: string }>();
   const [asking, setAsking] = useState<{ question: Question; resolve: (isYes: boolean) => void }>();
@@ -171,7 +172,7 @@ function Connected({
   const problem = client.status === "closed" && client.error ? explain(t, client.error) : alert?.text;
   return (
     <ModelContext.Provider value={model}>
-      {problem && <Failure text={problem} />}
+      {problem && <Failure text={problem} onRetry={retry} />}
       {client.status !== "closed" && children}
       {asking && (
         <Confirm question={asking.question} onAnswer={(isYes) => (setAsking(undefined), asking.resolve(isYes))} />
