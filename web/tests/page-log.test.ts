@@ -179,3 +179,28 @@ test("a burst that arrives behind a message's menu stays unread", options, async
   await eventually(() => page.locator(".log").evaluate((it) => it.scrollTop), 0);
   await button(page, "Mark as read").waitFor();
 });
+
+test("the up arrow edits no earlier message in place of one that is not loaded or not sent", options, async () => {
+  const { id } = await bob.createGroup("Arrow", ["uli"]);
+  const uli = await server.user("uli");
+  const old = await uli.send(id, "an old one");
+  await sendLines(server, id, ["bob"], 0, 300);
+  await uli.send(id, "the last one");
+  const scene = { user: "uli", conversation: id };
+  const page = await host.open(await browsers.device(), { ...scene, props: { message: old.id } });
+  const edited = async (): Promise<unknown> => {
+    await composer(page).press("ArrowUp");
+    return page.evaluate(`client.draft(${id}n).edit?.text`);
+  };
+  await message(page, "an old one").waitFor();
+  assert.equal(await edited(), undefined);
+  await button(page, "Go to the newest message").click();
+  await message(page, "the last one").waitFor();
+  assert.equal(await edited(), "the last one");
+  await composer(page).press("Escape");
+  await page.evaluate(`void (WebSocket.prototype.send = () => undefined)`);
+  await composer(page).fill("an unsent one");
+  await composer(page).press("Enter");
+  await page.locator("article.pending").waitFor();
+  assert.equal(await edited(), undefined);
+});

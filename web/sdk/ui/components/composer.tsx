@@ -195,9 +195,11 @@ export function Composer({ target, timeline, group, title, wait, twin }: Props):
     if (event.key === "Enter" && !event.shiftKey && (!isTouch || event.ctrlKey || event.metaKey)) submit(event);
     if (event.key === "ArrowUp" && text === "" && !event.altKey && !edit && model.has("edits")) {
       event.preventDefault();
-      const last = timeline.preview.findLast(
-        (it) => it.kind === "message" && it.mine && !it.deleted && (isThread || !it.thread),
-      ) as Message | undefined;
+      const isHere = (it: { thread?: bigint }): boolean => isThread || !it.thread;
+      // The last message may be unsent, or beyond the loaded ones. An earlier one must not take its place.
+      if (timeline.hasNewer || timeline.pending.some((it) => !it.error && isHere(it))) return;
+      const last = timeline.preview.findLast((it) => it.kind === "message" && it.mine && !it.deleted && isHere(it)) as
+        Message | undefined;
       if (last?.content.type === "text") client.setDraft(target, { edit: { id: last.id, text: last.text } });
     }
   };
