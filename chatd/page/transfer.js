@@ -1,2 +1,2 @@
 /*! Generated from web/page. */
-import{n}from"./rolldown-runtime.js";import{D as t,O as e,cn as r,dn as i,k as a}from"./chat.js";var o=n({download:()=>c});async function s(n,t,o={}){return t instanceof Blob||i(r.INVALID_ARGUMENT,`the file must be a Blob or a File`),a(n,o.signal,r=>e(n,t,o,r))}async function c(n,e,{signal:r}={}){return a(n,r,r=>t(n,e,r))}export{o as n,s as r,c as t};
+import{n}from"./rolldown-runtime.js";import{F as t,I as e,P as r,_n as i,bn as a}from"./chat.js";var o=n({download:()=>c});async function s(n,r,o={}){return r instanceof Blob||a(i.INVALID_ARGUMENT,`the file must be a Blob or a File`),e(n,o.signal,e=>t(n,r,o,e))}async function c(n,t,{signal:i}={}){return e(n,i,e=>r(n,t,e))}export{o as n,s as r,c as t};

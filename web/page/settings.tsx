@@ -3,6 +3,7 @@
 import { useEffect, useState, type ReactElement } from "react";
 import { ErrorCode, type ChatError } from "../sdk/index.js";
 import { Switch, useWork, type Work } from "../sdk/ui/dialogs/dialog.js";
+import { useRecoveryState } from "../sdk/ui/dialogs/recovery.js";
 import { useModel } from "../sdk/ui/model.js";
 import { useTexts } from "../sdk/ui/texts.js";
 import { currentSubscription, disablePush, enablePush, pushObstacle } from "./notifications.js";
@@ -12,12 +13,14 @@ export function PageSettings({ isDev }: { isDev: boolean }): ReactElement {
   const model = useModel();
   const { client } = model;
   const work = useWork();
+  const hasSavedKey = useRecoveryState() === "saved";
   const signOut = async (): Promise<void> => {
     const unsent = client.pending.length + client.pendingOperations.length + client.refused.length + model.uploads.size;
     const losses = [
       unsent > 0 && t("page.loseUnsent", { count: unsent }),
       client.hasDrafts && t("page.loseDrafts"),
-      (model.list.hasMore || model.list.items.some((it) => it.encrypted)) && t("page.loseEncrypted"),
+      (model.list.hasMore || model.list.items.some((it) => it.encrypted)) &&
+        t(hasSavedKey ? "page.needRecoveryKey" : "page.loseEncrypted"),
       !isDev && t("page.needToken"),
     ].filter((it) => it !== false);
     const confirm = (losses: string[]): Promise<boolean> =>

@@ -8,7 +8,7 @@ import type { Page } from "playwright-core";
 import { createEncryptedGroup, createRecoveryKey, encryptionStatus } from "../sdk/e2ee.js";
 import { memoryStorage } from "../sdk/node.js";
 import { RECOVERY_KEY } from "../sdk/storage/records.js";
-import { act, Browsers, button, message, say, shows, withoutChromium } from "./support/browser.js";
+import { act, agree, Browsers, button, check, message, say, shows, withoutChromium } from "./support/browser.js";
 import { device, filesWith, joins, reads } from "./support/encrypted.js";
 import { Server } from "./support/server.js";
 import { eventually, until } from "./support/waiting.js";
@@ -126,7 +126,7 @@ test(
 
 test("a sign-out asks before it erases messages that the archive lacks", { skip: withoutChromium }, async () => {
   const page = await browsers.open(server, "eve");
-  // The page has no dialog that creates a recovery key, so it gets the record from a device that has.
+  // The page gets the record of a device that has created the key.
   const storage = memoryStorage();
   const phone = await device(server, "eve", { storage });
   await createRecoveryKey(phone);
@@ -145,4 +145,74 @@ test("a sign-out asks before it erases messages that the archive lacks", { skip:
     await button(question, answer).click();
   }
   await eventually(async () => (await phone.devices()).length, 1);
+});
+
+test("the notice of a new device names a member who has written nothing", { skip: withoutChromium }, async () => {
+  const quiet = ["q1", "q2", "q3", "q4", "quinn"];
+  const owner = await device(server, "olga");
+  await Promise.all(quiet.map((name) => device(server, name)));
+  const page = await browsers.open(server, "nell");
+  const { id } = await createEncryptedGroup(owner, "Board", ["nell", ...quiet]);
+  await owner.send(id, "the agenda");
+  await page.getByRole("link", { name: /the agenda/ }).click();
+  await message(page, "the agenda").waitFor();
+  await device(server, "quinn");
+  await say(page, "the minutes");
+  const notice = page.getByRole("log").getByText("A new device of quinn was added");
+  await notice.waitFor();
+  await page.goto(`${server.url}/?as=nell`);
+  await page.getByRole("link", { name: /the minutes/ }).click();
+  await notice.waitFor();
+});
+
+test("a user saves a recovery key, and restores with it in another browser", { skip: withoutChromium }, async () => {
+  const first = await browsers.open(server, "rhea");
+  const peer = await device(server, "sol");
+  const { id } = await createEncryptedGroup(peer, "Clinic", ["rhea"]);
+  await peer.send(id, "the result");
+  await first.getByRole("link", { name: /the result/ }).click();
+  const look = async (page: Page, name: string): Promise<void> => {
+    for (const width of [360, 1100]) {
+      await page.setViewportSize({ width, height: 700 });
+      await check(page);
+      if (process.env.CHAT_SCREENSHOTS)
+        await page.screenshot({ path: `${process.env.CHAT_SCREENSHOTS}/recovery-${name}-${width}.png` });
+    }
+  };
+  const enter = async (page: Page, text: string): Promise<void> => {
+    await page.getByLabel("Your recovery key").fill(text);
+    await page.keyboard.press("Enter");
+  };
+  await button(first, "Create a recovery key").waitFor();
+  await look(first, "offer");
+  await button(first, "Create a recovery key").click();
+  await button(first, "Show the key").click();
+  const key = (await first.locator(".recovery-key").textContent()) ?? "";
+  await look(first, "key");
+  await button(first, "Close").click();
+  await button(first, "Save the recovery key").click();
+  await button(first, "Show the key").click();
+  await button(first, "I have saved it").click();
+  await enter(first, key.slice(1));
+  await first.getByRole("alert").getByText("This is not your recovery key").waitFor();
+  await enter(first, ` ${key.toLowerCase()} `);
+  await button(first, "Done").click();
+  await first.locator(".offer").waitFor({ state: "detached" });
+  await button(first, "Settings").click();
+  await button(first, "View the recovery key").waitFor();
+  await look(first, "settings");
+  await button(first, "Sign out").click();
+  await first.getByText("only your recovery key brings them back").waitFor();
+  await agree(first);
+  await first.getByLabel("Your name").waitFor();
+
+  const second = await browsers.open(server, "rhea", `#c/${id}`);
+  await button(second, "Enter the recovery key").click();
+  await enter(second, "0".repeat(64));
+  await second.getByRole("alert").getByText("This is not your recovery key").waitFor();
+  await look(second, "restore");
+  await enter(second, key);
+  await second.getByText("1 message was restored.").waitFor();
+  await button(second, "Done").click();
+  await shows(second, ["the result"]);
 });

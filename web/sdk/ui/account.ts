@@ -2,7 +2,8 @@
 
 import { Pace } from "../backoff.js";
 import { ConversationDirectory } from "../directory.js";
-import { encryptedPeer } from "../e2ee/api.js";
+import type { RecoveryStatus } from "../cipher/calls.js";
+import { encryptedPeer, recoveryStatus } from "../e2ee/api.js";
 import { Emitter } from "../emitter.js";
 import { isGroup, type ChatClient, type ChatError, type ConversationList, type People } from "../index.js";
 import type { Conversation, Member, Message, Presence, Target } from "../index.js";
@@ -70,6 +71,10 @@ export class Account extends Emitter<{ change: undefined; draft: undefined }> {
   blocked = new Map<bigint, string>();
   /** What the app lets its users do. */
   allowed = APP_DEFAULTS;
+  /** It is undefined until a part has asked for it. */
+  recovery: RecoveryStatus | undefined;
+  /** Whether the user has dismissed the offer of a recovery key, which returns at the next start. */
+  hasPostponedRecovery = false;
   wantsRanking = preferences()?.getItem(RANKING_KEY) === "true";
   /** The display names of the last run, which stand in until the profiles have arrived. */
   storedNames = new Map<bigint, string>();
@@ -82,6 +87,7 @@ export class Account extends Emitter<{ change: undefined; draft: undefined }> {
   /** Peers from whom a message has arrived, which makes their presence visible. */
   readonly #heardFrom = new Set<bigint>();
   #watched = "";
+  #recoveryReads = 0;
   readonly #pace = new Pace(RENDER_INTERVAL_MS);
   #isRenderDue = false;
   #hasNewNames = false;
@@ -151,6 +157,17 @@ export class Account extends Emitter<{ change: undefined; draft: undefined }> {
     };
     // The next connection tries again.
     if (this.client.status === "online") this.client.permissions().then(set, () => undefined);
+  }
+
+  readRecovery(): void {
+    const read = ++this.#recoveryReads;
+    const set = (status: RecoveryStatus): void => {
+      if (read !== this.#recoveryReads) return;
+      this.recovery = status;
+      this.onChange();
+    };
+    // The next connection tries again.
+    if (this.client.status === "online" && this.has("e2ee")) recoveryStatus(this.client).then(set, () => undefined);
   }
 
   /** Renders all components again. */

@@ -13,7 +13,7 @@ const DATE_STYLES = {
   moment: { dateStyle: "medium", timeStyle: "short" },
 } as const;
 /** A notice names at most this many members. */
-const NAMED_MEMBERS = 4;
+export const NAMED_MEMBERS = 4;
 export const ACTIONS = ["post", "add", "remove", "rename", "pin", "moderate", "manage"] as const;
 
 export type NameOf = (id: bigint, name: string) => string;

@@ -7,6 +7,7 @@ import type { Allowed, DraftTarget, PendingMessage, Target, Timeline } from "../
 import { useView } from "../../use-view.js";
 import { Details } from "../dialogs/details.js";
 import { Encryption, useEncryptionStatus } from "../dialogs/encryption.js";
+import { Recovery, RecoveryOffer } from "../dialogs/recovery.js";
 import { names, presenceText } from "../format.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
@@ -68,6 +69,7 @@ function OpenConversation({
   const peerId = peer?.id ?? (id === undefined || isGroup(id) ? undefined : id);
   const [showsDetails, setShowsDetails] = useState(false);
   const [showsEncryption, setShowsEncryption] = useState(false);
+  const [showsRecovery, setShowsRecovery] = useState(false);
   const encryption = useEncryptionStatus(details);
   const [hasThreads, hasPins] = [model.has("threads") && group !== "left", model.has("pins")];
   const isFixed = part === "thread" || part === "composer";
@@ -278,6 +280,7 @@ function OpenConversation({
               )}
             </header>
           </Replaceable>
+          {details?.encrypted && <RecoveryOffer onOpen={() => setShowsRecovery(true)} />}
           {pins && <PinBar pins={pins} />}
           <MessageLog
             {...log}
@@ -306,6 +309,7 @@ function OpenConversation({
       {showsEncryption && details && (
         <Encryption group={details} status={encryption} onClose={() => setShowsEncryption(false)} />
       )}
+      {showsRecovery && <Recovery onClose={() => setShowsRecovery(false)} />}
       {showsDetails && conversation && client.me && (
         <Details conversation={conversation} title={title} group={details} onClose={() => setShowsDetails(false)} />
       )}

@@ -2,7 +2,7 @@
 
 import { Fragment, memo, useLayoutEffect, useRef, type ReactElement, type RefObject } from "react";
 import type { Entry, GroupNotice, Message, PinList, ThreadSummaries, Timeline } from "../../index.js";
-import { day, daysAgo, names, noticeText } from "../format.js";
+import { day, daysAgo, NAMED_MEMBERS, names, noticeText } from "../format.js";
 import { useModel, type Model } from "../model.js";
 import { previewText } from "../widgets/rich-text.js";
 import { deliveryOf, type Marks } from "./group-state.js";
@@ -59,7 +59,7 @@ export const Rows = memo(function Rows(props: Props): ReactElement {
     let row: ReactElement;
     if (entry.kind === "notice") {
       const notices = line.changes ?? [entry];
-      const people = notices.slice(0, 8).flatMap((it) => [it.sender, ...it.members.slice(0, 4).map(({ id }) => id)]);
+      const people = notices.slice(0, 8).flatMap(namedIn);
       row = (
         <Notice notices={notices} isDirect={abilities.isDirect} stamp={`${notices.length} ${stampOf(model, people)}`} />
       );
@@ -117,6 +117,12 @@ function useRowsInUse({ scroller, lines, start, end, timeline }: Props): readonl
   return shown;
 }
 
+/** The users whose names a notice can show. */
+function namedIn({ sender, members, devices }: GroupNotice): bigint[] {
+  const owners = [devices?.added, devices?.removed].map((all) => [...new Set(all?.map(({ user }) => user))]);
+  return [sender, ...[members.map(({ id }) => id), ...owners].flatMap((users) => users.slice(0, NAMED_MEMBERS))];
+}
+
 /** What a row can show of these users. */
 export function stampOf({ people, account }: Model, users: readonly bigint[]): string {
   let stamp = "";
@@ -136,7 +142,7 @@ const Notice = memo(
       const members = notices.flatMap((it) => (it.change === change ? it.members : []));
       const actor = names(
         t,
-        members.map((it, at) => (at < 4 ? nameOf(it.id, it.name) : "")),
+        members.map((it, at) => (at < NAMED_MEMBERS ? nameOf(it.id, it.name) : "")),
       );
       return members.length > 0 ? t(change === "added" ? "notice.joined" : "notice.left", { actor }) : "";
     };

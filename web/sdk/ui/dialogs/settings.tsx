@@ -1,4 +1,4 @@
-/** The dialog for the account: profile, mentions, devices and blocked users. */
+/** The dialog for the account: profile, mentions, recovery key, devices and blocked users. */
 
 import { useEffect, useState, type ReactElement, type ReactNode } from "react";
 import type { Device, Me } from "../../index.js";
@@ -8,17 +8,21 @@ import { useTexts } from "../texts.js";
 import { Dialog, Form, Switch, useWork, type Work } from "./dialog.js";
 import { MentionSwitch } from "./mention-switch.js";
 import { PictureField } from "./picture-field.js";
+import { Recovery, RecoverySetting } from "./recovery.js";
 
 export function Settings({ children, onClose }: { children: ReactNode; onClose: () => void }): ReactElement {
   const t = useTexts();
   const model = useModel();
   const { client } = model;
   const work = useWork();
+  const [showsRecovery, setShowsRecovery] = useState(false);
+  if (showsRecovery) return <Recovery onClose={() => setShowsRecovery(false)} />;
   return (
     <Dialog title={t("settings.title")} work={work} onClose={onClose}>
       {client.me && model.has("accounts") && <ProfileForm me={client.me} work={work} />}
       <MentionSwitch conversation={0n} hint={t("mentions.accountHint")} work={work} />
       {model.has("ranking") && <Ranking work={work} />}
+      <RecoverySetting onOpen={() => setShowsRecovery(true)} />
       {model.has("accounts") && <Devices work={work} />}
       {model.account.blocked.size > 0 && <h3>{t("block.list")}</h3>}
       <ul className="items">
