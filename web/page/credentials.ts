@@ -65,10 +65,12 @@ export async function finishSignOuts(): Promise<void> {
   for (const { name = "" } of await indexedDB.databases()) {
     const owner = name.slice(prefix.length);
     const storage = storageOf(owner);
-    if (!name.startsWith(prefix) || !(await isSigningOut(storage).finally(() => storage.release?.()))) continue;
-    removeTokens((it) => ownerOf(it) === owner);
-    void currentSubscription().then((subscription) => subscription?.unsubscribe());
-    await finishSignOut(storage);
+    if (name.startsWith(prefix) && (await isSigningOut(storage))) {
+      removeTokens((it) => ownerOf(it) === owner);
+      void currentSubscription().then((subscription) => subscription?.unsubscribe());
+      await finishSignOut(storage);
+    }
+    await storage.release?.();
   }
 }
 

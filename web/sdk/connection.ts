@@ -13,7 +13,7 @@ import { hex, randomId, uuidV7 } from "./ids.js";
 import { toSettings, type ChatOptions, type Settings } from "./options.js";
 import { toPending, toPendingOperation } from "./pending.js";
 import { SharedRecords } from "./shared-records.js";
-import { erase, finishSignOut, markSigningOut, withoutEngine } from "./storage/erasure.js";
+import { finishSignOut, markSigningOut } from "./storage/erasure.js";
 import { deleteLocal, localUrls, removeQueued, unstoredOf } from "./storage/local-files.js";
 import {
   ARCHIVED_KEY,
@@ -243,10 +243,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
     }
     this.#link.publish({ type: "state", state: { status: "closed" } });
     await this.#closed;
-    if (this.#isStranger) {
-      if (isMarked) await storage.delete(SIGNING_OUT_KEY);
-    } else if (isMarked || (await markSigningOut(storage))) await finishSignOut(storage);
-    else await withoutEngine(storage, () => erase(storage));
+    if (!this.#isStranger) await finishSignOut(storage, !isMarked && !(await markSigningOut(storage)));
+    else if (isMarked) await storage.delete(SIGNING_OUT_KEY);
     await storage.release?.();
   }
 

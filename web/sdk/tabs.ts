@@ -17,7 +17,7 @@ import { erase, isSigningOut } from "./storage/erasure.js";
 import { SIGNING_OUT_KEY, VAULT_PREFIX } from "./storage/records.js";
 import { fetchToken, otherOwner, readToken } from "./token.js";
 
-type Posted = { readonly command: Command } | { readonly update: Update } | { readonly isSigningOut: true };
+type Posted = { readonly command: Command } | { readonly update: Update };
 
 export class TabLink {
   readonly tab = randomId().toString(36);
@@ -46,10 +46,7 @@ export class TabLink {
     this.#channel = new BroadcastChannel(name);
     this.#channel.onmessage = ({ data }: MessageEvent<Posted>) => {
       if ("update" in data) this.#receive(data.update);
-      else if ("command" in data) this.#handle(data.command);
-      // The tab that has begun a sign-out may have ended before it told the engine.
-      const asks = "isSigningOut" in data || ("command" in data && data.command.type === "join");
-      if (asks && this.#engine) void this.#followSignOut().catch(() => undefined);
+      else this.#handle(data.command);
     };
     this.#withLock(`${name} ${this.tab}`, () => this.#stopped);
     this.#withLock(name, () => this.#lead());
@@ -132,14 +129,15 @@ export class TabLink {
     await this.#stopped;
   }
 
-  /** The storage decides, because this engine may be that of the next sign-in. */
-  async #followSignOut(): Promise<void> {
-    if (await isSigningOut(this.settings.storage)) this.#handle({ type: "signOut" });
-  }
-
   #handle(command: Command): void {
     if (!this.#engine) return;
     this.#engine.handle(command);
+    // The tab that has begun a sign-out may have ended before it told the engine.
+    if (command.type === "join")
+      isSigningOut(this.settings.storage).then(
+        (is) => is && this.send({ type: "signOut" }),
+        () => undefined,
+      );
     if (command.type !== "watch" || this.#watchedTabs.has(command.tab)) return;
     const { tab } = command;
     this.#watchedTabs.add(tab);

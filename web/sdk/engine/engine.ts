@@ -20,7 +20,7 @@ import { Pages } from "./pages.js";
 import { SendQueue } from "./send-queue.js";
 import { SentMessages } from "./sent-messages.js";
 import { disconnected, Session } from "./session.js";
-import { revoke, revokeEarlier, SIGN_OUT_TIMEOUT_MS, withdraw } from "./sign-out.js";
+import { revoke, SIGN_OUT_TIMEOUT_MS, withdraw } from "./sign-out.js";
 import { Subscriptions } from "./subscriptions.js";
 import { Uploads } from "./uploads.js";
 
@@ -412,8 +412,15 @@ export class Engine {
       const value = { minVersion: 1, maxVersion: 1, token: this.#token, device, capabilities: ["accounts"] };
       return new Session(this.settings.WebSocket, session.url, { case: "hello", value }, onPush);
     };
-    if (record.signedOut?.length && session === this.#session)
-      record.signedOut = await revokeEarlier(session, record.signedOut, this.#hasFixedDevice ? undefined : connect);
+    if (!record.signedOut?.length) return;
+    // After a failure, the next start tries again.
+    const loaded = await import("./signed-out.js").catch(() => undefined);
+    if (loaded && session === this.#session)
+      record.signedOut = await loaded.revokeEarlier(
+        session,
+        record.signedOut,
+        this.#hasFixedDevice ? undefined : connect,
+      );
   }
 
   async #syncChannels(fromStart: boolean): Promise<void> {

@@ -28,32 +28,26 @@ export async function erase(storage: ChatStorage): Promise<void> {
   await storage.delete(SIGNING_OUT_KEY);
 }
 
-/** Runs `work` once the tab that runs the storage's engine has written its last record. */
-export async function withoutEngine(
-  storage: ChatStorage,
-  work: () => Promise<void>,
-  signal?: AbortSignal,
-): Promise<void> {
-  const locks = (globalThis.navigator as Partial<Navigator> | undefined)?.locks;
-  await (locks && storage.sharedName !== undefined ? locks.request(storage.sharedName, { signal }, work) : work());
-}
-
-/** Erases a storage whose sign-out has begun, unless a new client does so first. */
-export async function finishSignOut(storage: ChatStorage): Promise<void> {
-  const work = async (): Promise<void> => ((await isSigningOut(storage)) ? erase(storage) : undefined);
-  try {
-    while (await isSigningOut(storage)) {
-      const waiting = new AbortController();
-      const timer = setTimeout(() => waiting.abort(), RECHECK_MS);
-      await withoutEngine(storage, () => (clearTimeout(timer), work()), waiting.signal).catch((error: unknown) => {
-        if (!waiting.signal.aborted) throw error;
-        // The tab that has signed out may have ended before it told the engine.
-        const tabs = new BroadcastChannel(storage.sharedName ?? "");
-        tabs.postMessage({ isSigningOut: true });
+/**
+ * Erases a storage whose sign-out has begun, unless a new client does so first. It waits until the tab that runs the engine
+ * has written its last record.
+ */
+export async function finishSignOut(storage: ChatStorage, lacksMark = false): Promise<void> {
+  const [locks, name] = [(globalThis.navigator as Partial<Navigator> | undefined)?.locks, storage.sharedName];
+  const isDue = async (): Promise<boolean> => lacksMark || isSigningOut(storage);
+  const work = async (): Promise<void> => {
+    if (await isDue()) await erase(storage);
+    lacksMark = false;
+  };
+  while (await isDue()) {
+    if (!locks || name === undefined) await work();
+    else
+      await locks.request(name, { signal: AbortSignal.timeout(RECHECK_MS) }, work).catch((error: Error) => {
+        if (error.name !== "TimeoutError") throw error;
+        // This makes the engine look for the mark.
+        const tabs = new BroadcastChannel(name);
+        tabs.postMessage({ command: { type: "join" } });
         tabs.close();
       });
-    }
-  } finally {
-    await storage.release?.();
   }
 }

@@ -1,0 +1,2 @@
+/*! Generated from web/page. */
+import{_n as e}from"./chat.js";async function t(t,n,r){let i=[];for(let a of n){let n={case:`deviceRevoke`,value:{device:a}};if(!r){await t.request(n).catch(e=>e.retryable&&i.push(a));continue}let o=()=>s.drop(`the device was not revoked`),s=r(a,e=>{e.case===`welcome`&&s.request(n).catch(o)});t.ended.then(o),(await s.ended).code!==e.BAD_TOKEN&&i.push(a)}return i}export{t as revokeEarlier};
