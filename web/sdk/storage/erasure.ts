@@ -40,9 +40,11 @@ export async function finishSignOut(storage: ChatStorage, lacksMark = false): Pr
     lacksMark = false;
   };
   while (await isDue()) {
+    // Without a mark, the request must keep its place before that of a new client.
+    const signal = locks && !lacksMark ? AbortSignal.timeout(RECHECK_MS) : undefined;
     if (!locks || name === undefined) await work();
     else
-      await locks.request(name, { signal: AbortSignal.timeout(RECHECK_MS) }, work).catch((error: Error) => {
+      await locks.request(name, { signal }, work).catch((error: Error) => {
         if (error.name !== "TimeoutError") throw error;
         // This makes the engine look for the mark.
         const tabs = new BroadcastChannel(name);
